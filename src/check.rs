@@ -139,7 +139,7 @@ pub fn explain(args: &ExplainArgs) -> ExitCode {
         let mut text = rarog_lang::explain::explain(plan, connector_kinds::all());
         let sections = [
             ("Costs", rarog_dataflow::operators::costs::notes(plan)),
-            ("On several workers", crate::ordered_input::notes(plan)),
+            ("On several workers", rarog_server::ordered_input::notes(plan)),
         ];
         for (title, notes) in sections.into_iter().filter(|(_, notes)| !notes.is_empty()) {
             text += &format!("{title}\n  {}\n", notes.join("\n  "));

@@ -18,7 +18,6 @@ mod files;
 mod generate;
 mod look;
 mod lsp;
-mod ordered_input;
 mod program;
 mod run;
 mod shell;

@@ -6,7 +6,6 @@
 use crate::client_id::{self, ConnectionEnd};
 use crate::random::SplitMix64;
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
 use std::path::PathBuf;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -20,69 +19,6 @@ pub type ClientIds = Box<dyn Fn(&str, &str, ConnectionEnd) -> String + Send + Sy
 
 /// Returns the id of a local process that started using the given client id after this one, if there is one.
 pub type SuccessorCheck = Arc<dyn Fn(&str) -> Option<u32> + Send + Sync>;
-
-/// How replicas divide the input.
-#[derive(Clone)]
-pub enum ReplicaShare {
-    /// Every replica receives all messages and discards those of the other replicas.
-    Payloads(PayloadFilter),
-    /// The broker divides the messages among the members of this shared subscription group.
-    Group(String),
-}
-
-/// Selects the messages of this replica by payload, or by topic if the topic contains the key.
-#[derive(Clone)]
-pub struct PayloadFilter {
-    payloads: Arc<PayloadPredicate>,
-    /// The key field, and a predicate that selects this replica's values.
-    topics: Option<(Arc<str>, Arc<TopicPredicate>)>,
-}
-
-type PayloadPredicate = dyn Fn(&[u8]) -> bool + Send + Sync;
-type TopicPredicate = dyn Fn(&str) -> bool + Send + Sync;
-
-impl PayloadFilter {
-    /// Creates a filter from a predicate on payloads.
-    pub fn new(takes: impl Fn(&[u8]) -> bool + Send + Sync + 'static) -> PayloadFilter {
-        PayloadFilter { payloads: Arc::new(takes), topics: None }
-    }
-
-    /// Adds a predicate on the value of `field`, used instead if the topic provides that field.
-    pub fn with_topics(self, field: &str, takes: impl Fn(&str) -> bool + Send + Sync + 'static) -> PayloadFilter {
-        PayloadFilter { topics: Some((field.into(), Arc::new(takes))), ..self }
-    }
-
-    /// Returns whether a message with this payload belongs to this replica.
-    pub fn takes(&self, payload: &[u8]) -> bool {
-        (self.payloads)(payload)
-    }
-
-    /// Returns whether all messages of a topic belong to this replica, or `None` if that depends on their payloads.
-    /// `value` looks up a field in the topic.
-    pub fn takes_topic<'t>(&self, value: impl FnOnce(&str) -> Option<&'t str>) -> Option<bool> {
-        let (field, takes) = self.topics.as_ref()?;
-        value(field).map(|value| takes(value))
-    }
-}
-
-impl fmt::Debug for PayloadFilter {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("PayloadFilter")
-    }
-}
-
-/// The topics of the marker messages at which replicas hand over their input during a rescale.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct MarkerTopics {
-    /// The marker after which this replica starts processing.
-    pub starts_after: Option<String>,
-    /// The marker at which this replica stops.
-    pub ends_at: Option<String>,
-    /// Whether the replica only waits for the start marker.
-    pub stands_by: bool,
-    /// Whether the replica publishes the start marker after subscribing.
-    pub marks: bool,
-}
 
 /// The identity of a pipeline at its servers.
 pub struct ClientIdentity {
@@ -105,9 +41,8 @@ pub struct ClientIdentity {
     pub unconfirmed: BTreeSet<String>,
     /// Where sources record their topic filters themselves, if nothing provides `subscribed`.
     pub filter_folder: Option<PathBuf>,
-    /// This replica's share of the input, if there are several replicas.
-    pub share: Option<ReplicaShare>,
-    pub markers: MarkerTopics,
+    /// The shared subscription group through which several replicas divide the input.
+    pub share_group: Option<String>,
     /// Whether unrelated topic filters get connections of their own, so that different workers can read them.
     pub splits_input: bool,
     /// Whether sessions end with their connections, in every protocol version.
@@ -129,8 +64,7 @@ impl ClientIdentity {
             subscribed: BTreeMap::new(),
             unconfirmed: BTreeSet::new(),
             filter_folder: None,
-            share: None,
-            markers: MarkerTopics::default(),
+            share_group: None,
             splits_input: false,
             is_observer: false,
         }

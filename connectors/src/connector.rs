@@ -218,10 +218,6 @@ pub trait SourceSetup: Debug + Send {
     /// Restores the state that [`MessageSource::resume_state`] returned for the checkpoint being resumed.
     fn resume(&mut self, _state: &ResumeState) {}
 
-    /// Sets the topic of the marker after which the pipeline starts. A newly created session will not contain that
-    /// marker.
-    fn start_after(&mut self, _marker: &str) {}
-
     /// Skips the initial snapshot of a route, because its table was restored from a checkpoint and may have newer rows.
     fn skip_snapshot(&mut self, _filter: &str) {}
 
@@ -360,12 +356,6 @@ pub trait MessageSource: Send + Sync {
 
     fn partitioned(&self) -> Option<&dyn Partitions> {
         None
-    }
-
-    /// Returns whether a source without marker messages has reached the point at which other replicas continue. Only
-    /// asked during a rescale.
-    fn is_handed_over(&self) -> bool {
-        false
     }
 
     /// Returns whether all [retiring](SourceSetup::is_retiring) sessions have been processed. Their successors deliver

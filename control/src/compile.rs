@@ -13,22 +13,22 @@ use rarog_api::injection::BodySplitter;
 use rarog_api::line_marks::LineMarks;
 use rarog_api::server::run_blocking;
 use rarog_api::types::{DiagnosticSeverity, DiagnosticView};
-use rarog_api::wire::{CheckpointSource, InstallOrder, Predecessor, ReplicaCheckpoint, Takeover};
+use rarog_api::wire::{CheckpointSource, InstallOrder, Predecessor, ReplicaCheckpoint, ReplicaMerge};
 use rarog_connector_kinds::websocket::WEBSOCKET;
 use rarog_lang::check::registered_connector;
 use rarog_lang::codec::CodecInfo;
 use rarog_lang::compile::{CompileOptions, Compiled, compile};
 use rarog_lang::connector_kind::KindDeclaration;
 use rarog_lang::diagnostic::{Diagnostic, Severity};
+use rarog_lang::hash::hash128;
 use rarog_lang::plan::{self, Plan};
 use rarog_lang::render::{Position, SourceText};
 use rarog_model::ids::PipelineKey;
-use rarog_model::names::{marker_topic, replica_of};
 use rarog_model::placement::Occupancy;
 use rarog_model::redaction::without_passwords;
-use rarog_model::rescaling::first;
+use rarog_model::settings::Parallelism;
 use rarog_model::spec::{ConnectorSpec, HIDDEN, SECRET_PARAMS, is_pem};
-use rarog_model::state::{ClusterState, PipelineState, StoredConnector};
+use rarog_model::state::{ClusterState, StoredConnector};
 use serde_json::{Map, Value};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -38,6 +38,10 @@ pub const CACHE_BYTES: usize = 16 << 20;
 
 /// The maximum number of cached plans.
 pub const CACHE_PROGRAMS: usize = 1024;
+
+/// Why a pipeline of an earlier release cannot be started or changed yet.
+pub const AWAITS_MERGE: &str =
+    "its keyed replicas must be merged first, which needs all coordinators and one worker to be upgraded";
 
 /// A program that compiles.
 #[derive(Debug)]
@@ -53,6 +57,9 @@ pub struct CompiledProgram {
 impl CompiledProgram {
     /// Returns why it cannot have several replicas. Workers refuse further sources, which released coordinators accept.
     pub fn single_replica_reason(&self) -> Option<String> {
+        if self.stateful {
+            return Some("replicas cannot have state or exactly-once outputs; use workers instead".into());
+        }
         let mut sources = self.plan.subscriptions.iter().map(|of| &self.plan.connectors[of.connector as usize]);
         let reason = |feed: &plan::Connector| {
             format!(
@@ -60,7 +67,7 @@ impl CompiledProgram {
                 feed.name
             )
         };
-        self.plan.single_replica_reason().or_else(|| sources.find(|of| *of.kind == *WEBSOCKET.name).map(reason))
+        sources.find(|of| *of.kind == *WEBSOCKET.name).map(reason)
     }
 }
 
@@ -75,15 +82,15 @@ pub struct ConnectorRules {
     pub of_plan: fn(&Plan) -> Vec<Diagnostic>,
     /// Fails if a connector is usable neither as a source nor as a sink.
     pub of_connector: fn(&plan::Connector) -> Result<(), String>,
-    /// Returns the replica that owns a record's state, if replicas partition state as operators do. It receives the
-    /// partition key, the record's fields and the replica count, and the event type if replicas route records rather
-    /// than messages.
-    pub replica: ReplicaRule,
+    /// Returns the index of the worker that holds the key of a record, given the key's field, the event type and the fields.
+    pub key_owner: KeyOwnerRule,
+    /// Explains which inputs several workers cannot read in parallel.
+    pub ordered_inputs: fn(&Plan) -> Vec<String>,
     pub split_body: BodySplitter,
 }
 
-/// See [`ConnectorRules::replica`].
-pub type ReplicaRule = fn(&Plan, &str, Option<&str>, &Map<String, Value>, u16) -> u16;
+/// See [`ConnectorRules::key_owner`].
+pub type KeyOwnerRule = fn(&Plan, &str, &str, &Map<String, Value>, Parallelism) -> u16;
 
 impl Default for ConnectorRules {
     /// Accepts every connector and plan.
@@ -93,7 +100,11 @@ impl Default for ConnectorRules {
             codecs: &[],
             of_plan: |_| Vec::new(),
             of_connector: |_| Ok(()),
-            replica: |_, field, _, fields, replicas| replica_of(fields.get(field).unwrap_or(&Value::Null), replicas),
+            key_owner: |_, field, _, fields, parallelism| {
+                let key = fields.get(field).unwrap_or(&Value::Null).to_string();
+                (hash128(key.as_bytes()).0 % u64::from(parallelism.workers)) as u16
+            },
+            ordered_inputs: |_| Vec::new(),
             split_body: |_, body, _| Ok(vec![body]),
         }
     }
@@ -183,6 +194,9 @@ impl ProgramCompiler {
         let pipeline = group.pipelines.get(key).ok_or_else(unknown)?;
         let spec = group.spec.pipelines.iter().find(|spec| spec.name == key.name).ok_or_else(unknown)?;
         let placement = pipeline.placement.as_ref().ok_or_else(|| format!("{key} has no placement"))?;
+        if state.awaits_merge(key) {
+            return Err(AWAITS_MERGE.into());
+        }
         let program = self.compile(&spec.source, &state.connectors).map_err(|problems| {
             let first = problems.iter().find(|problem| problem.is_error());
             let reason = first.map_or_else(String::new, |e| format!(": {} in line {}: {}", e.code, e.line, e.message));
@@ -195,7 +209,7 @@ impl ProgramCompiler {
             id: pipeline.id,
             incarnation: key.incarnation,
             replicas: pipeline.replicas,
-            partition_key: state.partition_key(key).map(str::to_owned),
+            partition_key: if pipeline.replicas == 1 { spec.partition_key.clone() } else { None },
             group_name: group.spec.name.clone(),
             source: spec.source.clone(),
             plan: program.plan.clone(),
@@ -203,10 +217,7 @@ impl ProgramCompiler {
             clients: pipeline.clients.clone(),
             last_run: last_run(state, key),
             checkpoint: checkpoint(state, key),
-            divides_by_bins: state.divides_by_bins(key),
-            routes_records: state.routes_records(key),
-            takes_over: takeover(state, key),
-            ends_at: state.successor(key).and_then(|(successor, _)| marker(state, successor)),
+            merge: merge(state, key),
             is_in_memory: settings.is_in_memory(),
             checkpoint_interval: settings.checkpoint_interval,
             max_state: settings.max_state,
@@ -218,25 +229,6 @@ impl ProgramCompiler {
                 Vec::new()
             },
         })
-    }
-
-    /// Returns the replica for an injected event, by the same routing as for source input. `None` means any replica.
-    pub fn replica(
-        &self,
-        state: &ClusterState,
-        key: &PipelineKey,
-        event_type: Option<&str>,
-        fields: &Map<String, Value>,
-    ) -> Option<u16> {
-        let replicas = state.pipeline(key)?.replicas;
-        let field = state.partition_key(key)?;
-        if !state.divides_by_bins(key) {
-            let value = fields.get(field).or_else(|| fields.get("data")?.get(field));
-            return Some(replica_of(value.unwrap_or(&Value::Null), replicas));
-        }
-        let program = self.compile(&state.spec_of(key)?.source, &state.connectors).ok()?;
-        let event_type = event_type.filter(|_| state.routes_records(key));
-        Some((self.rules.replica)(&program.plan, field, event_type, fields, replicas))
     }
 
     fn front_end(
@@ -342,24 +334,17 @@ fn last_run(state: &ClusterState, key: &PipelineKey) -> Option<Predecessor> {
     Some(Predecessor { epoch: run.epoch, worker: run.worker.clone(), keeps_state, acknowledges_late })
 }
 
-/// Returns the start marker topic of an incarnation, given its first replica.
-fn marker(state: &ClusterState, first: &PipelineKey) -> Option<String> {
-    Some(marker_topic(state.pipeline(first)?.id, first.incarnation))
-}
-
-/// Describes how the current placement takes over the state of earlier replicas.
-fn takeover(state: &ClusterState, key: &PipelineKey) -> Option<Takeover> {
-    let predecessors = state.predecessors(key);
-    let marker = marker(state, &first(key, key.incarnation)).filter(|_| !predecessors.is_empty())?;
-    let last = |(key, pipeline): (&PipelineKey, &PipelineState)| {
-        let epoch = pipeline.epoch;
-        let pipeline = key.clone();
-        Some(ReplicaCheckpoint { checkpoint: checkpoint(state, key)?, pipeline, epoch })
-    };
-    let partition_key = predecessors.first().and_then(|(key, _)| state.partition_key(key)).map(String::from);
-    let states = || predecessors.into_iter().filter_map(last).collect();
-    let states = state.has_predecessors_states(key).then(states);
-    Some(Takeover { marker, states, marks: key.replica == 0, partition_key })
+/// Returns the replicas whose states the current placement has to merge.
+fn merge(state: &ClusterState, key: &PipelineKey) -> Option<ReplicaMerge> {
+    let merge = state.pending_merge(key)?;
+    let others = merge.others.iter().map(|(pipeline, (epoch, committed))| ReplicaCheckpoint {
+        pipeline: pipeline.clone(),
+        // The next epoch fences a replica that still runs.
+        epoch: epoch + 1,
+        checkpoint: CheckpointSource { id: committed.id, copies: committed.copies.clone() },
+    });
+    let partition_key = merge.partition_key.clone();
+    Some(ReplicaMerge { replicas: merge.replicas, partition_key, epoch: merge.epoch, others: others.collect() })
 }
 
 /// Returns the checkpoint that the current placement resumes from.

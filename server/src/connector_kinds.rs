@@ -1,6 +1,7 @@
 //! Describes this build's connector kinds to the checker and to coordinators.
 
-use crate::replica::replica_of_record;
+use crate::key_owner::key_owner;
+use crate::ordered_input;
 use axum::http::{HeaderMap, StatusCode};
 use bytes::Bytes;
 use rarog_api::error::ApiError;
@@ -16,7 +17,8 @@ pub fn rules() -> ConnectorRules {
         codecs: rarog_dataflow::codec::infos(),
         of_plan: ends::problems_on_workers,
         of_connector: |connector| ends::check_connector(connector).map_err(|error| error.to_string()),
-        replica: replica_of_record,
+        key_owner,
+        ordered_inputs: ordered_input::notes,
         split_body,
     }
 }

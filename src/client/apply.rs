@@ -6,9 +6,9 @@
 use super::call::{CONNECTORS, ClusterClient, GROUPS, PIPELINES, segment};
 use super::diff::{self, ConnectorDiff, GroupDiff};
 use super::losses::{ACCEPT_LOSS, Losses};
+use super::names;
 use super::project::{self, DeployGroup};
 use super::wait::until_running;
-use super::{names, partitioning};
 use crate::args::{ApplyArgs, LossArgs};
 use crate::failure::Failure;
 use crate::{exit, stdout};
@@ -42,17 +42,14 @@ pub fn apply(args: &ApplyArgs) -> Result<(), Failure> {
     let of_cluster = client.connectors()?;
     let mut losses = Losses::default();
     let mut diffs = Vec::new();
-    let mut warnings = Vec::new();
     for project in &projects {
         let plans = project.compile(&of_cluster)?;
         let before = client.find(&format!("{GROUPS}/{}", segment(&project.group.name)))?;
         let diff = GroupDiff::of(&project.group, &project.connectors, &plans, before, &of_cluster)?;
         diff.add_losses(&mut losses);
-        warnings.extend(partitioning::warnings_of_group(&project.group, &plans));
         diffs.push(diff);
     }
     let query = losses.decide(args.losses)?;
-    partitioning::warn(&warnings);
     let previous = if args.changing.wait { previous_connectors(&client, &projects, &of_cluster) } else { Vec::new() };
     let mut applied = Vec::new();
     for (DeployGroup { group, connectors, .. }, diff) in projects.iter().zip(diffs) {
@@ -74,6 +71,7 @@ pub fn apply(args: &ApplyArgs) -> Result<(), Failure> {
                 return Err(Failure { code, message: message + &undo_connectors(&client, &replaced) });
             }
         };
+        diff::warn(&now);
         let done = match &before {
             None => "new",
             Some(before) if before.revision == now.revision => "unchanged",

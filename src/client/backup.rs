@@ -11,7 +11,8 @@
 use super::backup_file::{BackupFile, BackupFileError, FileSection};
 use super::call::{CONNECTORS, ClusterClient, GROUPS};
 use super::losses::ACCEPT_LOSS;
-use super::states::{SelectedReplicas, unusable, write_privately};
+use super::names;
+use super::states::{StateTransfer, unusable, write_privately};
 use super::wait::until_open;
 use crate::args::{BackupArgs, Cluster};
 use crate::failure::Failure;
@@ -22,7 +23,6 @@ use rarog_api::units::{counted, size};
 use rarog_model::group_request::GroupRequest;
 use rarog_runtime::checkpoint::CheckpointFormatError;
 use serde_json::{Value, json};
-use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::{self, Seek, SeekFrom, Write};
 use std::os::unix::fs::FileExt;
@@ -123,8 +123,8 @@ pub fn backup(args: &BackupArgs) -> Result<(), Failure> {
         for (group, pipeline) in pipelines(&definitions) {
             let name = format!("{group}/{pipeline}");
             let mut frame = FrameWriter::begin(file).map_err(cannot_write)?;
-            let selected = SelectedReplicas::of(&args.cluster, &name);
-            let exported = selected.and_then(|selected| selected.export_all(&mut frame, &args.output));
+            let transfer = StateTransfer::of(&args.cluster, &name);
+            let exported = transfer.and_then(|transfer| transfer.export(&mut frame, &args.output));
             if exported.is_err() {
                 frame.clear().map_err(cannot_write)?;
             }
@@ -180,11 +180,14 @@ pub(super) fn restore(path: &Path, cluster: &Cluster) -> Result<(), Failure> {
         for ((group, pipeline), state) in pipelines(&definitions).zip(states).filter(|(_, state)| !state.is_empty()) {
             // A pipeline without operator state still has the positions of its sources.
             let force = !is_stateful(&groups, group, pipeline);
-            let name = format!("{group}/{pipeline}");
             let state = BackupFile::read(state).map_err(|error| unusable(path, error))?;
-            let reports = SelectedReplicas::of(cluster, &name)?.restore(&state, force)?;
-            for warning in reports.iter().flat_map(|report| &report.warnings).collect::<BTreeSet<_>>() {
-                say_line!("warning: {name}: {warning}");
+            // Backups up to 0.5.0 have those of replicas too. Each takes the partitions that it reads.
+            let placements = groups.iter().filter(|view| view.name == group).flat_map(|view| &view.placements);
+            for placement in placements.filter(|placement| names::base(&placement.pipeline_name) == pipeline) {
+                let name = format!("{group}/{}", placement.pipeline_name);
+                for warning in StateTransfer::of(cluster, &name)?.restore(&state, force)?.warnings {
+                    say_line!("warning: {name}: {warning}");
+                }
             }
         }
         Ok(())

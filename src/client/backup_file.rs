@@ -1,15 +1,16 @@
-//! The backup of a pipeline in a file, of which only the copies are held in memory.
+//! The backup of a pipeline in a file, of which only the checkpoint is held in memory.
 //!
 //! ```text
-//!   file = copies | "rarogbk2", segment …, 0 (u64), copies
+//!   file = checkpoint | "rarogbk2", segment …, 0 (u64), checkpoint
 //!   segment = length (u64), content
 //! ```
-//! See [`backup`] for the copies. They name their segments by hash, so the worker that restores them detects damage.
+//! The checkpoint names its segments by hash, so the worker that restores it detects damage.
 
 use bytes::Bytes;
 use rarog_dataflow::state::files::temporary_file;
 use rarog_dataflow::state::spill::SEGMENT_BYTES;
-use rarog_runtime::checkpoint::{CheckpointFormatError, backup};
+use rarog_runtime::checkpoint::CheckpointFormatError;
+use rarog_runtime::migrate::replicas::{combine_copies, split_copies};
 use std::fs::File;
 use std::io::{self, Write};
 use std::ops::Range;
@@ -89,7 +90,7 @@ impl From<io::Error> for BackupFileError {
 }
 
 pub(super) struct BackupFile {
-    pub copies: Bytes,
+    pub checkpoint: Bytes,
     pub segments: Vec<FileSection>,
 }
 
@@ -105,9 +106,9 @@ impl BackupFile {
                 segments.push(file.take(length)?);
             }
         }
-        let copies = file.read()?;
-        backup::split(&copies)?;
-        Ok(BackupFile { copies, segments })
+        let checkpoint = file.read()?;
+        split_copies(&checkpoint)?;
+        Ok(BackupFile { checkpoint, segments })
     }
 
     /// Adds the spilled state of a checkpoint in the folder of `rarog run`.
@@ -122,15 +123,14 @@ impl BackupFile {
         Ok(self)
     }
 
-    /// Combines the copies in several files into one backup.
+    /// Combines files that each have the copy of one keyed replica.
     pub fn combine(mut files: Vec<BackupFile>) -> BackupFile {
         if files.len() == 1 {
             return files.swap_remove(0);
         }
-        let copies: Vec<&[u8]> = files.iter().flat_map(|file| backup::split(&file.copies)).flatten().collect();
-        let mut combined = Vec::new();
-        backup::write(&mut combined, &copies).expect("writing to a Vec cannot fail");
-        BackupFile { copies: combined.into(), segments: files.into_iter().flat_map(|file| file.segments).collect() }
+        let copies: Vec<&[u8]> = files.iter().flat_map(|file| split_copies(&file.checkpoint)).flatten().collect();
+        let checkpoint = combine_copies(&copies).into();
+        BackupFile { checkpoint, segments: files.into_iter().flat_map(|file| file.segments).collect() }
     }
 }
 
@@ -152,10 +152,10 @@ impl<W: Write> BackupWriter<W> {
         self.out.write_all(segment)
     }
 
-    pub fn finish(mut self, copies: &[Bytes]) -> io::Result<()> {
+    pub fn finish(mut self, checkpoint: &[u8]) -> io::Result<()> {
         if self.has_segments {
             self.out.write_all(&0_u64.to_le_bytes())?;
         }
-        backup::write(&mut self.out, &copies.iter().map(|copy| &**copy).collect::<Vec<_>>())
+        self.out.write_all(checkpoint)
     }
 }

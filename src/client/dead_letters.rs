@@ -169,7 +169,6 @@ fn replay(holders: &LetterHolders, reason: Option<&str>, limit: Option<u64>, as_
             let some = holder.replay(&ReplayRequest {
                 worker_id: worker_id.clone(),
                 entries: None,
-                to_all_replicas: false,
                 reason: reason.map(String::from),
                 after: Some(after),
                 until: Some(last_id),

@@ -3,7 +3,7 @@
 use super::call::{ClusterClient, GROUPS, PIPELINES, segment};
 use super::losses::Losses;
 use super::wait::{PollResult, until, until_running};
-use super::{diff, names, partitioning, project};
+use super::{diff, names, plans, project};
 use crate::args::{DeleteArgs, DeployArgs};
 use crate::failure::Failure;
 use crate::stdout;
@@ -28,7 +28,7 @@ pub fn deploy(args: &DeployArgs) -> Result<(), Failure> {
     let diff = before.filter(|_| args.replace).map(|before| diff::of_request(&client, before, &request)).transpose()?;
     let mut losses = Losses::default();
     // The coordinator explains a program that does not compile.
-    let plans = partitioning::plans(&client, &request.spec().pipelines)?;
+    let plans = plans::plans(&client, &request.spec().pipelines)?;
     if let Some(diff) = diff.as_ref().filter(|_| plans.len() == request.pipelines.len()) {
         diff.add_losses(&mut losses);
     }
@@ -37,7 +37,7 @@ pub fn deploy(args: &DeployArgs) -> Result<(), Failure> {
     if let Some(diff) = diff {
         diff.announce();
     }
-    partitioning::warn(&partitioning::warnings_of_group(&request, &plans));
+    diff::warn(&group);
     if args.changing.wait {
         group = until_running(&client, &args.changing.cluster, group.id)?;
     }
@@ -63,7 +63,8 @@ fn request(
             replicas: args.replicas.or(known.map(|it| it.replicas)).unwrap_or(1),
             partition_key: args.partition_key.clone().or_else(|| known?.partition_key.clone()),
             settings: RequestedSettings {
-                workers: args.parallelism.workers.or(settings.workers),
+                // The number of replicas replaces that of the workers, which it may stand for.
+                workers: args.parallelism.workers.or(if args.replicas.is_some() { None } else { settings.workers }),
                 threads: args.parallelism.threads.or(settings.threads),
                 ..settings
             },
@@ -124,7 +125,7 @@ fn on_worker(args: &DeployArgs, client: &ClusterClient, names: &[String], source
     let mut losses = Losses::default();
     for (name, source) in names.iter().zip(&sources) {
         // The worker explains a program that does not compile.
-        if let Some((old, plan)) = replaced(name).zip(partitioning::plan(source, &[])) {
+        if let Some((old, plan)) = replaced(name).zip(plans::plan(source, &[])) {
             losses.add(name, diff::of_standalone(old, Some(&plan)).losses(), StateSetting::default());
         }
     }

@@ -120,7 +120,7 @@ impl Document for PipelineRow {
     fn text(&self, style: Style) -> String {
         let PipelineSpecView { name, replicas: count, partition_key, worker_affinity, connectors, parallelism, .. } =
             &self.wanted;
-        let key = partition_key.as_ref().map(|key| format!(", partitioned by {key}")).unwrap_or_default();
+        let key = partition_key.as_ref().map(|key| format!(", partition key {key}")).unwrap_or_default();
         let head = facts([
             ("pipeline", style.strong(&format!("{}/{name}", self.group))),
             ("replicas", format!("{count}{key}")),

@@ -30,7 +30,7 @@ mod losses;
 mod members;
 mod moves;
 mod names;
-mod partitioning;
+mod plans;
 mod project;
 mod query;
 mod rates;

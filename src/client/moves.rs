@@ -1,9 +1,10 @@
 //! Changes where pipelines run: `migrate`, `rescale`, `rebalance`, `drain`.
 
 use super::call::{ClusterClient, GROUPS, WORKERS, segment};
+use super::losses::Losses;
 use super::wait::{PollResult, until, until_running};
 use super::wording::because;
-use super::{names, partitioning};
+use super::{diff, names};
 use crate::args::{Cluster, DrainArgs, MigrateArgs, RebalanceArgs, RescaleArgs};
 use crate::failure::Failure;
 use crate::stdout;
@@ -66,10 +67,9 @@ pub fn rescale(args: &RescaleArgs) -> Result<(), Failure> {
     let threads = args.parallelism.threads;
     let body =
         json!(RescaleRequest { workers, threads, replicas: args.replicas, partition_key: args.partition_key.clone() });
-    let (losses, warnings) = partitioning::check_rescale(&client, &named, args)?;
-    let query = losses.decide(args.losses)?;
+    let query = Losses::default().decide(args.losses)?;
     let mut group: GroupView = client.ensure(Method::PUT, &format!("{path}?{query}"), Some(&body))?;
-    partitioning::warn(&warnings);
+    diff::warn(&group);
     if args.changing.wait {
         group = until_running(&client, cluster, group.id)?;
     }

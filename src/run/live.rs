@@ -72,8 +72,6 @@ pub fn run(
     let options = PipelineOptions {
         sorts: args.files.sort,
         keeps_time: args.files.keeps_time(),
-        partition: None,
-        stands_by: false,
         is_paused: false,
         filter_folder: dir,
         several: pipelines.len() > 1,

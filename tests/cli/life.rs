@@ -130,11 +130,14 @@ fn migrate_rescale_and_drain() {
     assert!(logs.wait().expect("it was started").success());
     cluster.rarog(&["migrate", "hto", "--to", "worker-1"]).exits(1).stderr_has(&["did you mean hot?"]);
     cluster.rarog(&["migrate", "hot", "--to", "worker-9"]).exits(1).stderr_has(&["there is no worker worker-9"]);
-    // A generator cannot be partitioned. The old replica keeps running until the new ones start.
-    let refused = cluster.rarog(&["rescale", "sums", "--replicas", "2", "--wait"]).exits(1);
-    assert!(refused.stderr.contains("sums#1") && refused.stderr.contains("use one replica"), "{refused:?}");
-    cluster.rarog(&["migrate", "sums", "--to", "worker-1"]).exits(2).stderr_has(&["sums#0, sums#1"]);
-    cluster.rarog(&["rescale", "sums", "--replicas", "1", "--wait"]).exits(0);
+    // A generator cannot be divided. The old replica keeps running.
+    let refused = cluster.rarog(&["rescale", "hot", "--replicas", "2", "--wait"]).exits(4);
+    assert!(refused.stderr.contains("cannot be divided among replicas; use workers"), "{refused:?}");
+    for replicas in ["2", "1"] {
+        cluster.rarog(&["rescale", "sums", "--replicas", replicas, "--wait"]).exits(0);
+        let pipeline = json(&cluster.rarog(&["get", "pipeline", "sums", "--json"]).exits(0));
+        assert_eq!([pipeline["replicas"].to_string(), pipeline["workers"].to_string()], ["1", replicas]);
+    }
 
     cluster.rarog(&["drain", "worker-1", "--wait"]).exits(0);
     assert_eq!(json(&cluster.rarog(&["workers", "--json"]).exits(0))["total"], 1);

@@ -173,7 +173,13 @@ fn live_run_resumes_from_old_checkpoint() {
 #[test]
 fn old_recordings_pass() {
     let scratch = stored("stored-recording");
-    for (folder, count) in [("recording", 1), ("0.3.0/recording", 1), ("0.4.0/clocks", 4), ("0.5.0/recording", 1)] {
+    for (folder, count) in [
+        ("recording", 1),
+        ("0.3.0/recording", 1),
+        ("0.4.0/clocks", 4),
+        ("0.5.0/recording", 1),
+        ("0.5.0/replica-recording", 1),
+    ] {
         let finished = rarog_in(&scratch, &["test", folder]).exits(0);
         assert!(finished.stdout.contains(&format!("{count} passed")), "{}", finished.stdout);
     }

@@ -87,12 +87,12 @@ fn assert_keyless_replicas_are_refused(port: u16, protocol: &str) {
         wait_until_with(TIMEOUT, has_status, || format!("{status}: {}", get())).0
     };
     cluster.post_with_retry(0, groups, &group("two", 2));
-    assert!(wait_for("two", "failed").to_string().contains("partition_key or use one replica"));
+    assert!(wait_for("two", "failed").to_string().contains("use workers instead of replicas"));
     cluster.post_with_retry(0, groups, &group("one", 1));
     wait_for("one", "running");
     let response = rest.put(&format!("{groups}/one"), &group("one", 2)).expect("it answers");
     assert_eq!((response.status, &response.json()["code"]), (409, &json!("start_failed")), "{response}");
-    assert!(response.body.contains("partition_key"), "{response}");
+    assert!(response.body.contains("use workers"), "{response}");
     wait_for("one", "running");
 }
 

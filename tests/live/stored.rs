@@ -6,7 +6,7 @@ mod replicas;
 mod servers;
 
 use crate::cli::stored::copy;
-use crate::live::cluster::commands::{rarog, try_rarog};
+use crate::live::cluster::commands::{rarog, try_rarog, wait_for_status};
 use crate::live::directory::{Directory, wait_for_data};
 use rarog_testkit::checkout;
 use rarog_testkit::cluster::{Cluster, Layout, wait_until_with};
@@ -74,12 +74,12 @@ fn keyed_replicas_resume_from_v0_2_checkpoints() {
 
 #[needs(Mosquitto)]
 #[test]
-fn v0_2_replica_backup_restores_across_rescale() {
+fn merged_replicas_of_v0_2_are_restored_across_rescale() {
     resume_replicas_of_0_2_0(|cluster| {
         let file = cluster.directory().join("sums.checkpoint").display().to_string();
         rarog(cluster, &["checkpoint", "sums", "-o", &file]);
         rarog(cluster, &["restore", "sums", &file]);
-        rarog(cluster, &["rescale", "sums", "--replicas", "3", "--wait"]);
+        rarog(cluster, &["rescale", "sums", "--replicas", "1", "--wait"]);
         rarog(cluster, &["restore", "sums", &file]);
     });
 }
@@ -107,6 +107,9 @@ fn resume_replicas_of_0_2_0(meanwhile: impl FnOnce(&Cluster)) {
     restart_from(&mut cluster, &stored);
     cluster.wait_for_workers(0, 2, TIMEOUT);
 
+    // These three are for keys of replica 0, which the checkpoints do not show.
+    wait_for_status(&cluster, 1, "replica 1 stopped 3 messages before replica 0");
+
     let params = json!({"host": "127.0.0.1", "port": cluster.broker.port().to_string()});
     let connector = json!({"name": "broker", "connector_type": "mqtt", "params": params});
     let response = cluster
@@ -114,8 +117,13 @@ fn resume_replicas_of_0_2_0(meanwhile: impl FnOnce(&Cluster)) {
         .put("/api/v1/cluster/connectors/broker?keep_state=false", &connector)
         .expect("a response");
     assert_eq!(response.status, 200, "{}", response.body);
-    let is_subscribed = || (cluster.broker.log().matches(" 1 in\n").count() >= 2).then_some(());
-    wait_until_with(TIMEOUT, is_subscribed, || format!("both replicas subscribe\n{}", cluster.logs()));
+    // The update replaces the placement, and only the one that waits takes the answer.
+    let is_subscribed = || {
+        try_rarog(&cluster, &["restore", "sums", "--accept-gap"]);
+        cluster.broker.log().contains(" 1 in\n").then_some(())
+    };
+    wait_until_with(TIMEOUT, is_subscribed, || format!("it subscribes\n{}", cluster.logs()));
+    cluster.wait_placed(0, "sums#0", "", TIMEOUT);
     meanwhile(&cluster);
 
     // One more reading per key joins the stored window; a later one per key closes it.
@@ -131,7 +139,6 @@ fn resume_replicas_of_0_2_0(meanwhile: impl FnOnce(&Cluster)) {
         publisher.publish("in", 1, reading(n).to_string());
     }
     publisher.finish();
-    // The replicas of 0.2.0 route whole messages, and their successors each record.
     rarog(&cluster, &["rescale", "sums", "--replicas", "3", "--keep-state", "--wait"]);
     for n in (rescaled_at..readings + KEYS).step_by(2) {
         publisher.publish("in", 1, json!([reading(n), reading(n + 1)]).to_string());

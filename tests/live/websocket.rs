@@ -372,10 +372,8 @@ fn cluster_removes_sessions_hides_secrets_and_refuses_replicas_of_a_feed() {
     deploy("feed", "", "c", 1);
     let _socket = server.accept();
     cluster.wait_placed(0, "feed", "", TIMEOUT);
-    for key in [&[][..], &["--partition-key", "n"]] {
-        let (code, _, error) = try_rarog(&cluster, &[&["rescale", "feed/feed", "--replicas", "2"][..], key].concat());
-        assert!(code != 0 && error.contains(reason), "{error}");
-    }
+    let (code, _, error) = try_rarog(&cluster, &["rescale", "feed/feed", "--replicas", "2"]);
+    assert!(code != 0 && error.contains(reason), "{error}");
     let shown = || [groups, connectors].map(|path| rest.get(path).expect("it answers").body).concat();
     assert!(!shown().contains("feed#"), "{}", shown());
     assert!(!shown().contains("hush"), "{}", shown());

@@ -1,7 +1,7 @@
 //! Measures the cost of pipeline state on a cluster: resuming on another worker, and checkpointing under load.
 //!
 //! ```text
-//! state_bench [kill|move|rescale|kill-one-of-3|2-to-3|http|coordinator|throughput|pause …] [--mb N] [--rounds N] [--pipelines N] [--events N] [--worker-first]
+//! state_bench [kill|move|kill-one-of-3|2-to-3|http|coordinator|throughput|pause …] [--mb N] [--rounds N] [--pipelines N] [--events N] [--worker-first]
 //! ```
 //! Uses one coordinator and three workers. A pipeline reads enough distinct keys for about `--mb` MB of state, and
 //! forwards a heartbeat every 5 ms. The cost of a fault or rescale is the longest gap between two heartbeats.
@@ -60,7 +60,6 @@ fn main() {
     for what in what {
         match &*what {
             "kill" | "move" | "kill-one-of-3" | "2-to-3" => faults(&what, megabytes, rounds),
-            "rescale" => rescale(megabytes, rounds),
             "http" => http(1000),
             "coordinator" => coordinator(pipelines),
             "throughput" => throughput(events, rounds),
@@ -349,46 +348,6 @@ fn longest_gap(observer: &Observer, began: Instant) -> Duration {
     let times: Vec<Instant> = observer.seen().iter().map(|beat| beat.at).collect();
     let around = times.partition_point(|at| *at < began).saturating_sub(1);
     times[around..].windows(2).map(|pair| pair[1] - pair[0]).max().expect("beats were heard")
-}
-
-fn rescale(megabytes: usize, rounds: usize) {
-    let cluster = started();
-    let (keys, text) = keys(megabytes);
-    deploy(
-        &cluster,
-        "event Part:\n    id: str\n    text: str\nevent Beat:\n    n: int\n\
-         stream Parts = Part\n    .from(mqtt_1, topic: \"parts\")\n    .partition_by(id)\n    .aggregate(id: id, n: count(), last: last(text))\n\
-         stream Beats = Beat\n    .from(mqtt_1, topic: \"beats\")\n    .to(mqtt_1, topic: \"heard\")\n",
-    );
-    let observer = Observer::subscribe(&cluster.broker.uri(), "ear", "heard", 1);
-    let mut parts = Publisher::connect(&cluster.broker.uri(), "parts");
-    for key in 0..keys {
-        parts.publish("parts", 1, format!(r#"{{"type":"Part","id":"part-{key:012}","text":"{key:0text$}"}}"#))
-    }
-    parts.finish();
-    let stop = AtomicBool::new(false);
-    let uri = cluster.broker.uri();
-    let mut gaps = Vec::new();
-    thread::scope(|scope| {
-        scope.spawn(|| beat(&uri, &stop));
-        wait_until("beats are heard", TIMEOUT, || observer.seen().last().map(drop));
-        for replicas in [3, 1].into_iter().cycle().take(rounds) {
-            thread::sleep(Duration::from_secs(3));
-            let began = Instant::now();
-            let body = json!({"replicas": replicas, "partition_key": "id"});
-            let response = cluster.coordinator(0).put("/api/v1/cluster/pipelines/bench/bench/replicas", &body);
-            assert_eq!(response.expect("it answers").status, 200);
-            wait_until("the new replicas run", TIMEOUT, || {
-                let topology = cluster.coordinator(0).get("/api/v1/cluster/topology").ok()?.json();
-                let running = topology["groups"][0]["pipelines"].as_array()?.clone();
-                (running.len() == replicas && running.iter().all(|it| it["status"] == "running")).then_some(())
-            });
-            wait_for_beats(&observer);
-            gaps.push(longest_gap(&observer, began));
-        }
-        stop.store(true, Ordering::Release);
-    });
-    row("rescale", &format!("{megabytes} MB, {keys} keys"), gaps);
 }
 
 fn coordinator(pipelines: usize) {

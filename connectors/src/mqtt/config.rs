@@ -5,7 +5,6 @@
 use super::encoding::Qos;
 use super::filter_edit::FilterEdit;
 use super::handover::{Handover, HandoverMarker};
-use super::marking::Marking;
 use crate::access::{AddressLimit, Resource};
 use crate::client_identity::SuccessorCheck;
 pub use crate::error::AddressError;
@@ -243,13 +242,6 @@ pub struct SourceConfig {
     pub seen: Vec<(u16, u64)>,
     /// The marker topics to subscribe to.
     pub markers: Vec<String>,
-    /// Whether the source continues if the broker refuses the marker subscriptions.
-    pub are_markers_optional: bool,
-    /// The topic of the start marker. A new session counts as being after it, because the broker has lost everything
-    /// earlier.
-    pub starts_after: Option<String>,
-    /// The marker to publish after subscribing, while waiting for other replicas or for a marker.
-    pub marks: Option<Marking>,
     pub edit: FilterEdit,
     /// Where the session's filters are recorded, unless the caller does that.
     pub filter_folder: Option<PathBuf>,
@@ -275,9 +267,6 @@ impl SourceConfig {
             inbox_limit_bytes: 64 * 1024 * 1024,
             seen: Vec::new(),
             markers: Vec::new(),
-            are_markers_optional: true,
-            starts_after: None,
-            marks: None,
             edit: FilterEdit::default(),
             filter_folder: None,
             is_unconfirmed: false,

@@ -153,7 +153,7 @@ pub(super) fn set_marker(connections: &mut [SubscribedConnection<'_>], members: 
     let prefix = format!("{MARKER_TOPICS}handover/{}", plan.client_ids[0]);
     let topic = format!("{prefix}/{:016x}", SplitMix64::from_process().next_u64());
     let undrained = Arc::new(AtomicUsize::new(members.len()));
-    for (index, marking) in members.iter().zip(Marking::of_connections(&topic, members.len(), true)) {
+    for (index, marking) in members.iter().zip(Marking::of_connections(&topic, members.len())) {
         let config = &mut connections[*index].config;
         let filter = format!("{prefix}/+");
         config.markers.push(filter.clone());

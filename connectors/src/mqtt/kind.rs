@@ -10,13 +10,12 @@
 
 use super::encoding::{PublishOptions, Qos};
 use super::filter_tree::FilterTree;
-use super::marking::Marking;
 use super::session::{MqttSinkSetup, MqttSourceSetup};
 use super::split::{self, SessionPlan, SessionUse};
 use super::{Address, EchoConfig, MqttConfig, Protocol, SinkConfig, SourceConfig, is_filter, tables, topic};
 use super::{filter_edit, handover};
 use crate::client_id::ConnectionEnd;
-use crate::client_identity::{ClientIdentity, MarkerTopics, ReplicaShare};
+use crate::client_identity::ClientIdentity;
 use crate::connector::{
     ConnectionError, ConnectorKind, Destination, LeftSession, PlannedSink, PlannedSource, Route, Warnings,
 };
@@ -241,11 +240,10 @@ pub(super) fn position_name(client_id: &str, filter: &str) -> Option<String> {
     Some(format!("{client_id} {filter}"))
 }
 
-/// Adds what is needed to take over from earlier runs and from other replicas.
+/// Adds what is needed to take over from earlier runs.
 fn continue_sessions(connections: &mut Vec<SubscribedConnection<'_>>, plans: &[SessionPlan], client: &ClientIdentity) {
-    let MarkerTopics { starts_after, ends_at, stands_by, marks } = &client.markers;
     // A run stops at only one marker. Otherwise, sessions that have stopped could hold back those that have not.
-    let mut has_marker = *stands_by || ends_at.is_some();
+    let mut has_marker = false;
     for plan in plans {
         let members = handover::add_retiring(connections, plan);
         if !members.is_empty() && !has_marker {
@@ -253,13 +251,7 @@ fn continue_sessions(connections: &mut Vec<SubscribedConnection<'_>>, plans: &[S
             has_marker = true;
         }
     }
-    let marked = starts_after.as_ref().filter(|_| *stands_by);
-    let mut marking = marked.map(|topic| Marking::of_connections(topic, connections.len(), *marks));
     for SubscribedConnection { config, .. } in connections {
-        config.markers.extend(starts_after.iter().chain(ends_at).cloned());
-        // The old replicas end at a marker that this one would not get.
-        config.are_markers_optional = !stands_by;
-        config.marks = marking.as_mut().and_then(Iterator::next);
         config.is_unconfirmed = client.unconfirmed.contains(&config.mqtt.client_id);
         if let Some(former) = client.subscribed.get(&config.mqtt.client_id) {
             filter_edit::remove_former(config, former);
@@ -294,9 +286,9 @@ fn filter(client: &ClientIdentity, settings: &ConnectorSettings) -> Result<Strin
             settings.invalid("a table needs all rows, but a shared subscription receives only some: remove $share/…")
         );
     }
-    Ok(match &client.share {
+    Ok(match &client.share_group {
         _ if is_for_table(settings) => filter,
-        Some(ReplicaShare::Group(group)) if !filter.starts_with("$share/") => format!("$share/{group}/{filter}"),
+        Some(group) if !filter.starts_with("$share/") => format!("$share/{group}/{filter}"),
         _ => filter,
     })
 }
@@ -541,8 +533,8 @@ mod tests {
     fn tables_are_never_shared() {
         let table = |topic| settings(BROKER, &[("topic", topic), (FOR_TABLE, "true")]);
         let subscribed = [("rarog-run-broker-src".into(), vec!["$share/g/rows/+".into()])].into();
-        let share = Some(ReplicaShare::Group("g".into()));
-        let client = ClientIdentity { share, subscribed, ..ClientIdentity::of_run("run") };
+        let share_group = Some("g".into());
+        let client = ClientIdentity { share_group, subscribed, ..ClientIdentity::of_run("run") };
         let uses = [settings(BROKER, &[("topic", "events")]), table("rows/+")];
         let planned = subscribed_connections(&uses, &client, &mut Warnings::default()).expect("they can be planned");
         assert_eq!(planned[0].config.edit.old, ["$share/g/rows/+".into()].into());

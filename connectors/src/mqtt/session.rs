@@ -2,7 +2,6 @@
 
 use super::encoding::{deserialize_seen, serialize_seen};
 use super::handover::GENERATION_TOPICS;
-use super::marking::Marking;
 use super::{
     EchoConfig, LinkState, MqttConfig, MqttError, MqttSink, MqttSource, SendError, SinkConfig, SourceConfig, forget,
     topic,
@@ -126,15 +125,6 @@ impl SourceSetup for MqttSourceSetup {
 
     fn skip_snapshot(&mut self, filter: &str) {
         self.0.table_filters.remove(filter);
-    }
-
-    fn start_after(&mut self, marker: &str) {
-        let config = &mut self.0;
-        (config.starts_after, config.marks) = (Some(marker.to_owned()), Some(Marking::for_started_replica(marker)));
-        config.unwanted.retain(|topic| *topic != *marker);
-        if config.markers.iter().all(|topic| *topic != *marker) {
-            config.markers.push(marker.to_owned());
-        }
     }
 
     fn is_divisible(&self) -> bool {

@@ -22,7 +22,7 @@ const PROBE_LIMIT: Duration = Duration::from_secs(4);
 const REQUEST_QUEUE: usize = 4;
 
 pub(super) const UNKNOWN_SUPPORT: &str = "cannot tell whether the broker supports shared subscriptions, because a probe \
-     on rarog/marker/# got no answer. If no messages arrive, set a partition_key or use one replica";
+     on rarog/marker/# got no answer. If no messages arrive, use workers instead of replicas";
 
 pub(super) struct SharingProbe {
     options: ClientOptions,

@@ -80,7 +80,7 @@ pub(super) fn plan_sessions(uses: &[SessionUse<'_>], client: &ClientIdentity) ->
         by_id.entry(client_id).or_default().push(index);
     }
     // Replicas that are being replaced run with the settings of their successors.
-    let splits = client.splits_input && client.share.is_none() && client.markers.ends_at.is_none();
+    let splits = client.splits_input && client.share_group.is_none();
     let may_be_split = splits || client.subscribed.keys().any(|id| !by_id.contains_key(id));
     let plan = |(whole, indices): (String, Vec<usize>)| {
         let own: Vec<&SessionUse> = indices.iter().map(|index| &uses[*index]).collect();

@@ -43,8 +43,8 @@ pub enum MqttError {
     Config(String),
     /// The source needs a shared subscription, and the broker has none.
     #[error(
-        "the broker does not support shared subscriptions, so `{filter}` would receive nothing: give replicas a \
-         partition_key or use one replica, and do not start a topic with $share/"
+        "the broker does not support shared subscriptions, so `{filter}` would receive nothing: use workers \
+         instead of replicas, and do not start a topic with $share/"
     )]
     NoSharedSubscriptions { filter: String },
     /// The connection's thread could not be started, or failed.

@@ -6,7 +6,7 @@ use super::sink::NatsSinkSetup;
 use super::subject::{check_filter, overlaps};
 use super::subscriber::SubscriberSetup;
 use crate::client_id::ConnectionEnd;
-use crate::client_identity::{ClientIdentity, ReplicaShare};
+use crate::client_identity::ClientIdentity;
 use crate::connector::{ConnectorKind, Destination, PlannedSink, PlannedSource, Route, Warnings};
 use crate::declaration::KindDeclaration;
 use crate::error::{ConfigError, ConnectorUrlError};
@@ -61,13 +61,11 @@ fn subject(settings: &ConnectorSettings, verb: &str) -> Result<String, ConfigErr
 }
 
 fn subscriber(settings: &ConnectorSettings, client: &ClientIdentity) -> Result<SubscriberSetup, ConfigError> {
-    let (replica, replicas) = client.replica;
-    let queue_group = match (settings.text("queue_group")?, &client.share) {
-        // Every replica needs all rows, and an observer must not take messages from others.
+    let queue_group = match (settings.text("queue_group")?, &client.share_group) {
+        // A table needs all rows, and an observer must not take messages from others.
         _ if settings.flag(FOR_TABLE)? || client.is_observer => None,
-        (own, Some(ReplicaShare::Group(group))) => Some(own.unwrap_or_else(|| group.replace(char::is_whitespace, "-"))),
-        (Some(own), _) if replicas > 1 => Some(format!("{own}-{replica}")),
-        (own, _) => own,
+        (own, Some(group)) => Some(own.unwrap_or_else(|| group.replace(char::is_whitespace, "-"))),
+        (own, None) => own,
     };
     if queue_group.as_ref().is_some_and(|group| group.is_empty() || group.contains(char::is_whitespace)) {
         return Err(settings.invalid("queue_group must not be empty or contain whitespace"));
@@ -77,7 +75,6 @@ fn subscriber(settings: &ConnectorSettings, client: &ClientIdentity) -> Result<S
         filters: Vec::new(),
         queue_group,
         reads_headers: settings.flag(READS_HEADERS)?,
-        stands_by: client.markers.stands_by,
         connect_timeout: None,
     })
 }
@@ -172,8 +169,7 @@ impl ConnectorKind for NatsKind {
                 streams: streams[&settings.connector].clone(),
                 consumers: Arc::default(),
             }),
-            _ => Err(settings
-                .invalid("a stream has no partitions for replicas to divide; set a partition_key, or use one replica")),
+            _ => Err(settings.invalid("a stream has no partitions for replicas to divide; use workers instead")),
         })?;
         planned.extend(subscribers(core, client)?);
         Ok(planned)

@@ -34,8 +34,6 @@ pub(super) struct SubscriberSetup {
     pub filters: Vec<String>,
     pub queue_group: Option<String>,
     pub reads_headers: bool,
-    /// Whether it subscribes to nothing, because other replicas do.
-    pub stands_by: bool,
     pub connect_timeout: Option<Duration>,
 }
 
@@ -117,7 +115,7 @@ impl SubscriberSetup {
     pub async fn subscribe(&self) -> Result<(NatsConnection, Vec<async_nats::Subscriber>), StepFailure> {
         let connection = self.config.connect().await?;
         let mut subscriptions = Vec::new();
-        for filter in self.filters.iter().filter(|_| !self.stands_by).cloned() {
+        for filter in self.filters.iter().cloned() {
             let subscription = match self.queue_group.clone() {
                 Some(group) => connection.client.queue_subscribe(filter, group).await,
                 None => connection.client.subscribe(filter).await,
@@ -202,11 +200,6 @@ impl MessageSource for NatsSubscriber {
 
     fn best_effort_row_warning(&self, topic: &str) -> Option<String> {
         Some(format!("rows on {topic} are not kept while the pipeline is down; use jetstream: true for tables"))
-    }
-
-    fn is_handed_over(&self) -> bool {
-        // There is no position to agree on.
-        true
     }
 
     fn stop(&self) {

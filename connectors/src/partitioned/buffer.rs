@@ -33,8 +33,6 @@ pub(super) struct Partition {
     pub is_gone: bool,
     /// The error of its last reader, until a new one has made progress.
     pub fault: Option<String>,
-    /// The offset at which this replica stops.
-    pub limit: u64,
     /// The end of the backlog that was there when the reader was assigned.
     pub backlog_end: u64,
     pub skipped: u64,
@@ -77,7 +75,6 @@ impl Partition {
             reader: None,
             is_gone: false,
             fault: None,
-            limit: u64::MAX,
             backlog_end: u64::MAX,
             skipped: 0,
             continuity: Continuity::Assumed,
@@ -167,13 +164,9 @@ impl Partition {
         self.records.front().map_or(self.progress.next, offset)
     }
 
-    pub fn is_at_limit(&self) -> bool {
-        self.is_gone && self.records.is_empty() || self.position() >= self.limit
-    }
-
-    /// Returns whether it has records that are not released, apart from those beyond its limit.
+    /// Returns whether it has records that are not released.
     fn has_more(&self) -> bool {
-        !self.is_at_limit() && (!self.records.is_empty() || self.progress.is_behind || self.reader.is_none())
+        !self.records.is_empty() || !self.is_gone && (self.progress.is_behind || self.reader.is_none())
     }
 
     pub fn has_backlog(&self) -> bool {
@@ -228,14 +221,13 @@ impl Partition {
     pub fn state(&self, confirmed: Option<Instant>) -> PartitionState {
         let next = self.records.get(self.offered);
         let rest = match confirmed {
-            _ if next.map_or(self.progress.next, offset) >= self.limit => PartitionRest::Nothing(Duration::ZERO),
             None => PartitionRest::Unknown,
             Some(_) if next.is_some() => PartitionRest::Records,
             Some(_) if self.is_gone => PartitionRest::Nothing(Duration::MAX),
             Some(_) if self.reader.is_none() => PartitionRest::Unknown,
             Some(_) if self.progress.is_behind => PartitionRest::Records,
-            // An open transaction, or a handover.
-            Some(_) if self.progress.lag > 0 || self.limit != u64::MAX => PartitionRest::Nothing(Duration::ZERO),
+            // An open transaction.
+            Some(_) if self.progress.lag > 0 => PartitionRest::Nothing(Duration::ZERO),
             Some(confirmed) => PartitionRest::Nothing(confirmed.saturating_duration_since(self.last_activity)),
         };
         PartitionState { id: self.id.clone(), clock: self.reached, rest }
@@ -284,10 +276,8 @@ impl PartitionBuffers {
             self.has_advanced = true;
         }
         let records = partition.records.make_contiguous();
-        let own = records.partition_point(|record| offset(record) < partition.limit);
-        let pending =
-            self.transcoder.as_mut().and_then(|transcode| records[..own].iter_mut().position(|of| !transcode(of)));
-        partition.offered = pending.unwrap_or(own);
+        let pending = self.transcoder.as_mut().and_then(|transcode| records.iter_mut().position(|of| !transcode(of)));
+        partition.offered = pending.unwrap_or(records.len());
         &records[..partition.offered]
     }
 

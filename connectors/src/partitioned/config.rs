@@ -2,8 +2,8 @@
 
 use super::{LogServer, PartitionedSource};
 use crate::access::Resource;
-use crate::client_id::{ConnectionEnd, fingerprint, fingerprint_of_bytes};
-use crate::client_identity::{ClientIdentity, ReplicaShare};
+use crate::client_id::{ConnectionEnd, fingerprint_of_bytes};
+use crate::client_identity::ClientIdentity;
 use crate::connector::{
     BrokerSession, ConnectionError, OpenConnectorSource, PlannedSource, Route, SourceHooks, SourceSetup, SourceUnits,
 };
@@ -71,14 +71,6 @@ impl TopicFilter {
     }
 }
 
-/// The replicas that stop at common offsets, so that others can continue with their states.
-#[derive(Debug, Clone)]
-pub(crate) struct ReplicaHandover {
-    /// By replica, the group in which it publishes its position.
-    pub groups: Vec<String>,
-    pub replica: usize,
-}
-
 #[derive(Debug)]
 pub(crate) struct ReaderConfig {
     pub filters: Vec<TopicFilter>,
@@ -102,8 +94,6 @@ pub(crate) struct ReaderConfig {
     /// The index of this replica, and the number of replicas that divide the partitions.
     pub share: (u32, u32),
     worker: PartitionShare,
-    pub stands_by: bool,
-    pub handover: Option<ReplicaHandover>,
     /// The interval of partition discovery.
     pub discovery: Duration,
     pub stored: Vec<PartitionPosition>,
@@ -125,16 +115,11 @@ impl ReaderConfig {
         if base.is_empty() || base.contains(char::is_control) {
             return Err(settings.invalid("group_id must not be empty or contain control characters"));
         }
-        let (replica, replicas) = client.replica;
-        let divides = matches!(client.share, Some(ReplicaShare::Group(_))) && !is_for_table;
-        let base = if is_for_table { format!("{base}-tables") } else { base };
-        let handover = client.markers.ends_at.as_ref().map(|marker| ReplicaHandover {
-            groups: (0..replicas).map(|of| format!("{base}-{}-{of}", fingerprint(marker))).collect(),
-            replica: replica.into(),
-        });
+        let (replica, replicas) = if is_for_table { (0, 1) } else { client.replica };
+        let group = if is_for_table { format!("{base}-tables") } else { base };
         Ok(ReaderConfig {
             filters: Vec::new(),
-            group: if divides || replicas == 1 { base } else { format!("{base}-{replica}") },
+            group,
             recorded_filters: client.subscribed.get(&record).cloned().unwrap_or_default(),
             is_record_confirmed: !client.unconfirmed.contains(&record),
             record,
@@ -145,10 +130,8 @@ impl ReaderConfig {
             tail: if client.is_observer { OBSERVED_TAIL } else { 0 },
             reads_headers: settings.flag(READS_HEADERS)?,
             reads_key: is_for_table || settings.flag(READS_KEY)?,
-            share: if divides { (replica.into(), replicas.into()) } else { (0, 1) },
+            share: (replica.into(), replicas.into()),
             worker: PartitionShare { worker: 0, workers: 1, pinned: Vec::new() },
-            stands_by: client.markers.stands_by,
-            handover,
             discovery: Duration::from_secs(10),
             stored: Vec::new(),
             has_checkpoints: false,

@@ -3,7 +3,6 @@
 //! A partition starts at the first of: its position in the checkpoint, those of the filters that it replaces, its committed
 //! offset, its beginning if it is new under a filter that was read before, and `start`.
 
-use super::config::ReplicaHandover;
 use super::edits::inherited;
 use super::gaps::{ServerRange, StalePartition};
 use super::source::SharedPartitions;
@@ -145,9 +144,6 @@ impl<S: LogServer> Driver<S> {
     /// `readers` counts the readers that this connection has made.
     async fn round(&mut self, log: &mut S::Log, readers: &mut usize) -> Result<(), Interruption> {
         let shared = self.shared.clone();
-        if shared.config.stands_by {
-            return log.list(&[]).await?.missing.map_or(Ok(()), |missing| Err(missing.into()));
-        }
         let asked = Instant::now();
         let refreshed = self.refresh(log, readers).await;
         shared.buffers.lock().confirmed = refreshed.is_ok().then_some(asked);
@@ -157,9 +153,6 @@ impl<S: LogServer> Driver<S> {
             schemas.fetch_wanted().await?;
         }
         committed?;
-        if let Some(handover) = shared.config.handover.as_ref().filter(|_| !shared.has_limits.load(Ordering::Acquire)) {
-            self.agree_on_limits(log, handover).await?;
-        }
         missing.map_or(Ok(()), Err)
     }
 
@@ -448,41 +441,6 @@ impl<S: LogServer> Driver<S> {
             }
             Err(failure) => return Err(failure.into()),
         }
-        Ok(())
-    }
-
-    /// Publishes where this replica has paused. Once all have, each reads up to the furthest of them.
-    async fn agree_on_limits(&mut self, log: &mut S::Log, handover: &ReplicaHandover) -> Result<(), Interruption> {
-        let paused = |shared: &SharedPartitions| -> Vec<(PartitionId, u64)> {
-            let partitions = &shared.buffers.lock().partitions;
-            partitions.iter().filter(|of| !of.is_gone).map(|of| (of.id.clone(), of.limit)).collect()
-        };
-        let own = &handover.groups[handover.replica];
-        let mut limits = paused(&self.shared);
-        let ids: Vec<PartitionId> = limits.iter().map(|(id, _)| id.clone()).collect();
-        // After a restart, the others may have acted on what this replica published before.
-        if !ids.is_empty() && log.committed(own, &ids).await?.iter().all(Option::is_none) {
-            log.commit(own, &limits).await?;
-        }
-        for group in handover.groups.iter().filter(|_| !ids.is_empty()) {
-            let offsets = log.committed(group, &ids).await?;
-            if offsets.iter().all(Option::is_none) {
-                return Ok(());
-            }
-            for ((_, limit), offset) in limits.iter_mut().zip(offsets) {
-                *limit = offset.unwrap_or(0).max(*limit);
-            }
-        }
-        // Another replica may have read a partition that this one does not know yet.
-        if log.list(&[]).await?.partitions.iter().any(|id| !ids.contains(id)) {
-            self.listed_at = None;
-            return Ok(());
-        }
-        let limits: HashMap<PartitionId, u64> = limits.into_iter().collect();
-        for partition in &mut self.shared.buffers.lock().partitions {
-            partition.limit = limits.get(&partition.id).copied().unwrap_or(partition.limit);
-        }
-        self.shared.has_limits.store(true, Ordering::Release);
         Ok(())
     }
 

@@ -28,8 +28,6 @@ pub(super) struct SharedPartitions {
     /// Makes the driver start its next round immediately.
     pub urgent: Arc<Notify>,
     pub is_closing: AtomicBool,
-    /// Whether the replicas of a handover have agreed on the limits of the partitions.
-    pub has_limits: AtomicBool,
     pub wake: Wake,
     pub notice: NoticeHook,
     pub incident: IncidentHook,
@@ -38,11 +36,8 @@ pub(super) struct SharedPartitions {
 impl SharedPartitions {
     pub fn add(&self, position: PartitionPosition) {
         let rank = self.config.rank(&position.id.topic);
-        let mut partition = Partition::new(PartitionPosition { rank, ..position }, Instant::now());
+        let partition = Partition::new(PartitionPosition { rank, ..position }, Instant::now());
         let mark = partition.mark();
-        if self.config.handover.is_some() {
-            partition.limit = mark.offset;
-        }
         let mut buffers = self.buffers.lock();
         buffers.partitions.push(partition);
         self.ledger.lock().acknowledged.push(mark);
@@ -84,13 +79,12 @@ impl PartitionedSource {
             state: StateCell::new(hooks.state),
             urgent,
             is_closing: AtomicBool::new(false),
-            has_limits: AtomicBool::new(false),
             wake: hooks.wake,
             notice: hooks.notice,
             incident: hooks.incident,
         });
         let config = &shared.config;
-        for position @ PartitionPosition { id, .. } in config.stored.iter().filter(|_| !config.stands_by) {
+        for position @ PartitionPosition { id, .. } in &config.stored {
             let mut filters = config.filters.iter().filter(|filter| S::overlaps(&filter.text, &id.topic)).peekable();
             if filters.peek().is_none() || !filters.all(|filter| filter.resumes) {
                 continue;
@@ -196,11 +190,6 @@ impl MessageSource for PartitionedSource {
 
     fn partitioned(&self) -> Option<&dyn Partitions> {
         Some(self)
-    }
-
-    fn is_handed_over(&self) -> bool {
-        self.shared.has_limits.load(Ordering::Acquire)
-            && self.shared.buffers.lock().partitions.iter().all(Partition::is_at_limit)
     }
 
     fn stop(&self) {}

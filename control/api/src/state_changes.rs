@@ -4,9 +4,8 @@
 
 use rarog_lang::describe;
 use rarog_lang::edit::{Edit, Endpoint, Impact, OperatorOutcome, PositionKeeper};
-use rarog_lang::plan::{NodeId, Plan, ReplicaDivision, StateDivision};
+use rarog_lang::plan::Plan;
 use rarog_lang::stable_id::{OperatorIdentity, identities, inherit};
-use rarog_model::spec::PipelineSpec;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -19,8 +18,6 @@ pub enum StateChange {
     Kept,
     /// The state is lost.
     Lost,
-    /// The state stays on the existing replicas, although its records are now routed to others.
-    Split,
     /// The operator starts without state.
     New,
 }
@@ -39,9 +36,9 @@ pub struct StatefulOperator {
 }
 
 impl StatefulOperator {
-    /// Returns whether the operator loses all or part of its state.
+    /// Returns whether the operator loses its state.
     pub fn is_lost(&self) -> bool {
-        matches!(self.state, StateChange::Lost | StateChange::Split)
+        self.state == StateChange::Lost
     }
 
     pub fn name(&self) -> String {
@@ -95,7 +92,7 @@ pub struct EditAccount {
 }
 
 impl EditAccount {
-    /// `operators` are those of [`of_pipeline`] or [`of_program`].
+    /// `operators` are those of [`of_program`].
     pub fn of_change(
         old: &Plan,
         new: &Plan,
@@ -132,7 +129,7 @@ impl EditAccount {
         let mut outcome = OperatorOutcome::default();
         for StatefulOperator { stream, does, state, notes } in &operators {
             match state {
-                StateChange::Kept | StateChange::Split => outcome.add_kept(stream, notes),
+                StateChange::Kept => outcome.add_kept(stream, notes),
                 StateChange::New => outcome.add_new(stream, does),
                 StateChange::Lost => outcome.add_lost(stream, does),
             }
@@ -155,85 +152,44 @@ impl EditAccount {
     }
 }
 
-/// Returns the state changes from one pipeline spec and plan to another. `can_rescale` means that state is migrated
-/// when the replica count or the partition key changes.
-pub fn of_pipeline(
-    old: &PipelineSpec,
-    old_plan: &Plan,
-    new: &PipelineSpec,
-    plan: &Plan,
-    can_rescale: bool,
-) -> Vec<StatefulOperator> {
-    if old.divides_like(new) {
-        return of_program(old_plan, plan);
-    }
-    if !can_rescale {
-        return [of_program(old_plan, &Plan::default()), of_program(&Plan::default(), plan)].concat();
-    }
-    compare(old_plan, plan, Some([old, new].map(division)))
-}
-
-/// Returns how a pipeline's records are partitioned among its replicas.
-fn division(spec: &PipelineSpec) -> ReplicaDivision<'_> {
-    ReplicaDivision { replicas: spec.replicas.into(), field: spec.partition_key.as_deref() }
-}
-
-/// A stateful operator's node, stream name and description.
-type NamedOperator = (NodeId, String, String);
+/// A stateful operator's stream name and description.
+type NamedOperator = (String, String);
 
 /// Returns the stateful operators and their identities.
 fn stateful_operators(plan: &Plan) -> (Vec<NamedOperator>, Vec<OperatorIdentity>) {
-    let nodes = (0..).zip(&plan.nodes).zip(identities(plan));
-    let named = nodes.filter(|((_, node), _)| node.op.remembers_records()).map(|((number, node), identity)| {
+    let nodes = plan.nodes.iter().zip(identities(plan));
+    let named = nodes.filter(|(node, _)| node.op.remembers_records()).map(|(node, identity)| {
         let stream = plan.streams[node.stream as usize].name.to_string();
-        ((number, stream, describe::operator(plan, node)), identity)
+        ((stream, describe::operator(plan, node)), identity)
     });
     named.unzip()
 }
 
-/// Names the stateful operators that combine records with different values of `field`, which different replicas receive.
-pub fn not_keyed_by(plan: &Plan, field: &str) -> Vec<String> {
-    let operators = stateful_operators(plan).0.into_iter().filter(|(node, ..)| !plan.is_keyed_by(*node, field));
-    operators.map(|(_, stream, does)| format!("{stream}: {does}")).collect()
-}
-
 /// Returns the stateful operators of `old`, followed by those that `new` adds.
-pub fn of_program(old: &Plan, new: &Plan) -> Vec<StatefulOperator> {
-    compare(old, new, None)
-}
-
-/// `divisions` holds the old and new partitioning if the pipeline is being rescaled.
-fn compare(old: &Plan, plan: &Plan, divisions: Option<[ReplicaDivision<'_>; 2]>) -> Vec<StatefulOperator> {
+pub fn of_program(old: &Plan, plan: &Plan) -> Vec<StatefulOperator> {
     let (old, old_ids) = stateful_operators(old);
     let (new, ids) = stateful_operators(plan);
-    let operator = |(_, stream, does): &NamedOperator, state| StatefulOperator {
+    let operator = |(stream, does): &NamedOperator, state| StatefulOperator {
         stream: stream.clone(),
         does: does.clone(),
         state,
         notes: Vec::new(),
     };
-    let is_split = |node: NodeId| {
-        divisions.is_some_and(|[before, now]| match plan.state_division(node, before, now) {
-            StateDivision::Keys | StateDivision::All | StateDivision::Copy => false,
-            StateDivision::Replica { has_keys } => has_keys || before.replicas > now.replicas,
-        })
-    };
     let mut heirs = BTreeMap::new();
     let mut fresh = Vec::new();
     for (named, heir) in new.iter().zip(inherit(&old_ids, &ids)) {
         match heir {
-            Some(heir) => _ = heirs.insert(heir.from, (named, heir)),
+            Some(heir) => _ = heirs.insert(heir.from, heir),
             None => fresh.push(operator(named, StateChange::New)),
         }
     }
     let mut operators = Vec::new();
     for (index, before) in old.iter().enumerate() {
-        let Some((now, heir)) = heirs.remove(&index) else {
+        let Some(heir) = heirs.remove(&index) else {
             operators.push(operator(before, StateChange::Lost));
             continue;
         };
-        let state = if is_split(now.0) { StateChange::Split } else { StateChange::Kept };
-        operators.push(StatefulOperator { notes: heir.notes, ..operator(before, state) });
+        operators.push(StatefulOperator { notes: heir.notes, ..operator(before, StateChange::Kept) });
         let lost = |does| StatefulOperator { does, ..operator(before, StateChange::Lost) };
         operators.extend(heir.dropped.into_iter().map(lost));
     }
@@ -254,7 +210,6 @@ pub enum Rewind {
 mod tests {
     use super::*;
     use rarog_lang::compile::{CompileOptions, compile};
-    use rarog_model::fixture::pipeline;
 
     fn plan(window: &str, threshold: &str) -> Plan {
         let text = format!(
@@ -283,52 +238,5 @@ mod tests {
         let [operator] = &of_program(&old, &new)[..] else { panic!("there is one operator") };
         assert_eq!(operator.state, StateChange::Kept);
         assert_eq!(operator.notes, ["the kept values were collected under the old condition"]);
-    }
-
-    #[test]
-    fn rescaling_keeps_only_partitionable_state() {
-        let plan = plan("1m", "1");
-        let replicas = |replicas| PipelineSpec { replicas, partition_key: Some("v".into()), ..pipeline("p") };
-        let states = |before, count, can_rescale| -> Vec<_> {
-            let all = of_pipeline(&replicas(before), &plan, &replicas(count), &plan, can_rescale);
-            all.iter().map(|it| it.state).collect()
-        };
-        assert_eq!(states(1, 3, true), [StateChange::Kept; 2], "the first replica keeps the unkeyed state");
-        assert_eq!(states(3, 1, true), [StateChange::Split; 2]);
-        assert_eq!(states(3, 3, false), [StateChange::Kept; 2]);
-        assert_eq!(states(1, 3, false), [StateChange::Lost, StateChange::Lost, StateChange::New, StateChange::New]);
-    }
-
-    #[test]
-    fn operators_are_keyed_by_every_part_of_their_key() {
-        for (stream, is_keyed) in [
-            ("A.partition_by(k).window(1m).aggregate(n: count())", true),
-            ("A.partition_by(l, k).aggregate(n: count())", true),
-            ("A.distinct(l, k)", true),
-            ("A.select(k, l).distinct()", true),
-            ("join(A as a, B as b).on(a.l == b.l and a.k == b.k).window(1m).emit(l: a.l)", true),
-            ("A as a -> B as b .within(1m).partition_by(k).emit(l: a.l)", true),
-            ("A.partition_by(l).window(1m).aggregate(n: count())", false),
-            ("A.select(k: l).partition_by(k).aggregate(n: count())", false),
-            ("A.select(l).distinct()", false),
-            ("A.limit(3)", false),
-            ("join(A as a, B as b).on(a.k == b.l).window(1m).emit(l: a.l)", false),
-            ("A as a -> B as b .within(1m).emit(l: a.l)", false),
-        ] {
-            let plan = compile(&format!("stream S = {stream}\n"), &CompileOptions::default()).plan.expect(stream);
-            assert_eq!(not_keyed_by(&plan, "k").is_empty(), is_keyed, "{stream}");
-        }
-    }
-
-    #[test]
-    fn partial_states_of_one_key_cannot_be_merged() {
-        let text = "stream Sums = R\n    .partition_by(room)\n    .aggregate(n: count())\n";
-        let plan = compile(text, &CompileOptions::default()).plan.expect("it is right");
-        let by = |key: &str, replicas| PipelineSpec { replicas, partition_key: Some(key.into()), ..pipeline("p") };
-        let state = |before, now| of_pipeline(&before, &plan, &now, &plan, true)[0].state;
-        assert_eq!(state(by("room", 3), by("room", 1)), StateChange::Kept);
-        assert_eq!(state(by("device", 3), by("room", 1)), StateChange::Split, "each replica has a part of each room");
-        assert_eq!(state(by("device", 3), by("room", 3)), StateChange::Split);
-        assert_eq!(state(by("device", 1), by("room", 3)), StateChange::Kept);
     }
 }

@@ -286,9 +286,6 @@ pub struct PipelineLoad {
     /// Unix time and size of the last checkpoint that this placement has stored.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub checkpoint: Option<(u64, u64)>,
-    /// The number of records that this placement has routed, as long as none of them has had the partition key.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub records_without_key: Option<u64>,
     /// `None` if the program has no `.alarm`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub alarms: Option<AlarmCounts>,
@@ -449,9 +446,9 @@ pub struct InstallOrder {
     pub id: Uuid,
     /// See [`rarog_model::state::PipelineState::incarnation`].
     pub incarnation: u64,
-    /// The number of replicas among which records are partitioned.
+    /// The number of replicas among which the broker divides the messages.
     pub replicas: u16,
-    /// The field by which records are partitioned.
+    /// The key of the replicas whose backups do not record theirs.
     pub partition_key: Option<String>,
     /// The group's display name.
     pub group_name: String,
@@ -468,18 +465,9 @@ pub struct InstallOrder {
     /// The checkpoint to resume from, unless the previous placement left a newer state on this worker.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub checkpoint: Option<CheckpointSource>,
-    /// Whether records are partitioned by the same bins as operator state. Otherwise the field's JSON is hashed.
-    #[serde(default)]
-    pub divides_by_bins: bool,
-    /// Whether each record is routed after decoding, which implies `divides_by_bins`. Otherwise whole messages are routed.
-    #[serde(default)]
-    pub routes_records: bool,
-    /// The replicas whose state this one takes over if it has no checkpoint of its own.
+    /// Set until it has the state of the keyed replicas that it replaces.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub takes_over: Option<Takeover>,
-    /// The topic of the marker at which this replica stops, so that new replicas can take over its state.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub ends_at: Option<String>,
+    pub merge: Option<ReplicaMerge>,
     /// Whether the state is kept only in the worker's memory.
     #[serde(default)]
     pub is_in_memory: bool,
@@ -499,25 +487,23 @@ pub struct InstallOrder {
     pub secondaries: Vec<WorkerId>,
 }
 
-/// How a replica takes over the state of its predecessors; see [`rarog_model::rescaling`].
+/// The keyed replicas of 0.5.0 or earlier that a pipeline replaces. It has the key and the checkpoints of the first.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Takeover {
-    /// The topic of the marker after which it starts.
-    pub marker: String,
-    /// The predecessors' final checkpoints. `None` while they are still running and this replica is on standby.
-    pub states: Option<Vec<ReplicaCheckpoint>>,
-    /// Whether this replica publishes the marker once it is on standby.
-    pub marks: bool,
-    /// The predecessors' partition key.
-    pub partition_key: Option<String>,
+pub struct ReplicaMerge {
+    pub replicas: u16,
+    pub partition_key: String,
+    /// The pipeline's checkpoints from this epoch on have the keys of all replicas.
+    pub epoch: EpochNumber,
+    /// The checkpoints of the other replicas.
+    pub others: Vec<ReplicaCheckpoint>,
 }
 
-/// The final checkpoint of a replica that stopped for rescaling.
+/// The last committed checkpoint of a replica.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReplicaCheckpoint {
     /// The replica.
     pub pipeline: PipelineKey,
-    /// The epoch of the last placement.
+    /// An epoch above those of its placements.
     pub epoch: EpochNumber,
     pub checkpoint: CheckpointSource,
 }
@@ -539,10 +525,7 @@ impl InstallOrder {
             clients: BTreeMap::new(),
             last_run: None,
             checkpoint: None,
-            divides_by_bins: false,
-            routes_records: false,
-            takes_over: None,
-            ends_at: None,
+            merge: None,
             is_in_memory: false,
             checkpoint_interval: None,
             max_state: None,
@@ -557,9 +540,9 @@ impl InstallOrder {
         self.id == self.pipeline.group
     }
 
-    /// Returns whether the replica only opens its sessions and waits for its predecessors.
-    pub fn stands_by(&self) -> bool {
-        self.checkpoint.is_none() && self.takes_over.as_ref().is_some_and(|takeover| takeover.states.is_none())
+    /// Returns whether a coordinator of 0.5.0 expects it to take only a part of the records that it receives.
+    pub fn is_for_keyed_replica(&self) -> bool {
+        self.replicas > 1 && self.partition_key.is_some()
     }
 }
 

@@ -39,7 +39,7 @@ impl SilentHolders {
         self.0.lock().accepted.insert(pipeline, epoch);
     }
 
-    pub(crate) fn is_gap_accepted(&self, pipeline: &PipelineKey, epoch: EpochNumber) -> bool {
+    pub fn is_gap_accepted(&self, pipeline: &PipelineKey, epoch: EpochNumber) -> bool {
         self.0.lock().accepted.get(pipeline) == Some(&epoch)
     }
 }

@@ -11,9 +11,8 @@ use rarog_api::http_client::HttpClient;
 use rarog_api::wire::{CheckpointSource, PeerWorker};
 use rarog_model::ids::{PipelineKey, WorkerId};
 use rarog_model::state::CheckpointId;
-use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::{Semaphore, watch};
+use tokio::sync::watch;
 use tokio::time::timeout;
 
 /// The locations that checkpoints can be restored from.
@@ -28,8 +27,6 @@ pub struct RestoreSources {
     /// The client for requests to peers.
     pub http: HttpClient,
     pub peers: watch::Receiver<Vec<PeerWorker>>,
-    /// Limits concurrent redistributions of replica state.
-    pub redistributing: Arc<Semaphore>,
     pub silent_holders: SilentHolders,
 }
 

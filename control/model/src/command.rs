@@ -83,6 +83,11 @@ pub enum Change {
     Retire {
         pipelines: Vec<PipelineKey>,
     },
+    /// Replaces the keyed replicas of a pipeline by one pipeline on as many workers. Coordinators of 0.5.0 cannot read it.
+    MergeReplicas {
+        group: Uuid,
+        pipeline: Arc<str>,
+    },
     /// Deletes a group with its pipelines.
     Delete {
         group: Uuid,
@@ -202,7 +207,7 @@ pub struct Deployment {
     /// The group revision that the issuer validated against, or 0 for a new group. The command is rejected if it has
     /// changed.
     pub seen: Option<u64>,
-    /// The pipelines whose new replicas inherit the state of the previous ones.
+    /// The pipelines whose new replicas inherit the state of the previous ones. Only 0.5.0 and earlier set it.
     pub rescaled: BTreeSet<Arc<str>>,
     /// See [`crate::state::PipelineState::routes_records`].
     pub routes_records: bool,

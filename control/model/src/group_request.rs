@@ -4,6 +4,7 @@ use crate::settings::{
     ByteSize, CheckpointInterval, MAX_THREADS, MAX_WORKERS, Parallelism, PipelineSettings, StateSetting,
 };
 use crate::spec::{GroupSpec, NAME_PATTERN, PipelineSpec, REPLICAS, RouteSpec};
+use crate::state::ProgramFacts;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -34,11 +35,11 @@ pub struct PipelineRequest {
     /// The preferred worker.
     #[serde(default)]
     pub worker_affinity: Option<String>,
-    /// 1 by default.
+    /// 1 by default. With a `partition_key` or a stateful program, it means `workers`.
     #[serde(default = "one")]
     #[schemars(range(min = 1, max = REPLICAS))]
     pub replicas: u16,
-    /// The field by which records are partitioned among replicas.
+    /// Makes `replicas` a spelling of `workers`.
     #[serde(default)]
     pub partition_key: Option<String>,
     #[serde(flatten)]
@@ -55,6 +56,15 @@ impl PipelineRequest {
         let PipelineSpec { name, source, worker_affinity, replicas, partition_key, settings } = spec.clone();
         let settings = RequestedSettings::of(&settings);
         PipelineRequest { name, source, worker_affinity, replicas, partition_key, settings }
+    }
+
+    /// Turns `replicas` into `workers` if independent instances would each need the events of the others. A request that
+    /// has both stays as it is, and is invalid.
+    pub fn resolve_replicas(&mut self, program: &ProgramFacts) {
+        let is_one_pipeline = program.stateful || self.partition_key.is_some();
+        if is_one_pipeline && self.replicas > 1 && self.settings.workers.is_none_or(|workers| workers == 1) {
+            self.settings.workers = Some(std::mem::replace(&mut self.replicas, 1));
+        }
     }
 
     /// Returns the requested spec, with defaults for omitted settings.
@@ -74,7 +84,7 @@ pub struct RequestedSettings {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<String>")]
     pub checkpoint_interval: Option<CheckpointInterval>,
-    /// State size limit per replica, for example `512MiB`.
+    /// State size limit, for example `512MiB`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<String>")]
     pub max_state: Option<ByteSize>,

@@ -25,7 +25,6 @@ mod properties;
 pub mod protocol;
 pub mod reconcile;
 mod replica_ids;
-pub mod rescaling;
 pub mod scaling;
 pub mod secret;
 pub mod settings;

@@ -35,6 +35,13 @@ impl ClusterState {
         self.groups.get(&key.group)?.pipelines.get(key)
     }
 
+    /// All replicas of an incarnation.
+    pub fn replicas(&self, first: &PipelineKey) -> Vec<(&PipelineKey, &PipelineState)> {
+        let Some(group) = self.groups.get(&first.group) else { return Vec::new() };
+        let last = PipelineKey { replica: u16::MAX, ..first.clone() };
+        group.pipelines.range(first.clone()..=last).collect()
+    }
+
     /// Mutable access to a pipeline, for `apply`.
     pub(super) fn pipeline_mut(&mut self, key: &PipelineKey) -> Option<&mut PipelineState> {
         Arc::make_mut(self.groups.get_mut(&key.group)?).pipelines.get_mut(key)
@@ -178,4 +185,9 @@ impl MigrationStatus {
     pub fn is_active(&self) -> bool {
         matches!(self, MigrationStatus::Pending | MigrationStatus::InProgress)
     }
+}
+
+/// The first replica of an incarnation of the same pipeline.
+pub fn first(key: &PipelineKey, incarnation: u64) -> PipelineKey {
+    PipelineKey { incarnation, replica: 0, ..key.clone() }
 }

@@ -7,8 +7,6 @@
 use crate::ids::{PipelineKey, Uuid};
 use crate::spec::ConnectorSpec;
 use rarog_lang::hash::hash128;
-use rarog_lang::topic::MARKER_TOPICS;
-use serde_json::Value;
 
 /// The maximum length of a client ID.
 pub const CLIENT_ID_LIMIT_CHARS: usize = 64;
@@ -110,34 +108,6 @@ pub fn session(client_id: &str, connector: &ConnectorSpec) -> String {
 /// The client id in the name of a session.
 pub fn client_of(session: &str) -> &str {
     session.split_once('@').map_or(session, |(client, _)| client)
-}
-
-/// Returns the replica for a partition key, regardless of the record's source. Strings are hashed directly, and other
-/// values as JSON.
-///
-/// ```
-/// use rarog_model::names::replica_of;
-/// use serde_json::json;
-///
-/// assert_eq!(replica_of(&json!("s1"), 64), 16);
-/// assert_eq!(replica_of(&json!(1), 64), replica_of(&json!("1"), 64));
-/// ```
-pub fn replica_of(key: &Value, replicas: u16) -> u16 {
-    let text = key.as_str().map_or_else(|| key.to_string(), str::to_owned);
-    u16::try_from(hash128(text.as_bytes()).0 % u64::from(replicas.max(1))).expect("it is less than a u16")
-}
-
-/// Returns the topic of the marker that separates an incarnation's input from that of its predecessors. `first` is the
-/// ID of its first replica.
-///
-/// ```
-/// use rarog_model::ids::Uuid;
-/// use rarog_model::names::marker_topic;
-///
-/// assert_eq!(marker_topic(Uuid::nil(), 2), "rarog/marker/rescale/00000000-0000-0000-0000-000000000000/2");
-/// ```
-pub fn marker_topic(first: Uuid, incarnation: u64) -> String {
-    format!("{MARKER_TOPICS}rescale/{first}/{incarnation}")
 }
 
 /// Hashes length-prefixed parts, so that different lists never encode to the same bytes.

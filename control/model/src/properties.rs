@@ -367,16 +367,7 @@ fn simulate_workers(state: &mut ClusterState, observed: &Observations, now_ms: u
     let reports: Vec<Change> = pipelines
         .filter_map(|(key, pipeline)| {
             let placement = pipeline.placement.as_ref().filter(|it| observed.is_alive(&it.worker))?;
-            let is_marked = |successor: &PipelineKey| {
-                let placement = state.pipeline(successor).and_then(|it| it.placement.as_ref());
-                placement.is_some_and(|it| it.phase != Phase::Deploying)
-            };
-            let phase = match state.successor(key) {
-                _ if state.pending(key).is_some() => Phase::Released,
-                Some((successor, _)) if is_marked(successor) || placement.phase == Phase::Released => Phase::Released,
-                _ if !state.checkpoints.contains_key(key) && !state.has_predecessors_states(key) => Phase::Standby,
-                _ => Phase::Running,
-            };
+            let phase = if state.pending(key).is_some() { Phase::Released } else { Phase::Running };
             Some(Change::Report {
                 pipeline: key.clone(),
                 epoch: placement.epoch,

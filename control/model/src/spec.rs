@@ -37,7 +37,7 @@ pub struct PipelineSpec {
     /// The preferred worker.
     pub worker_affinity: Option<String>,
     pub replicas: u16,
-    /// The field by which records are partitioned among replicas.
+    /// The field by which Varpulis's clients tell its workers apart. With several `replicas`, they await their merge.
     pub partition_key: Option<String>,
     #[serde(default)]
     pub settings: PipelineSettings,

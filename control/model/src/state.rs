@@ -207,8 +207,7 @@ pub struct PipelineGroup {
 /// The properties of a compiled program that scheduling depends on.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ProgramFacts {
-    /// Whether it keeps state between records. If so, its replicas need a partition key and planned migrations transfer
-    /// the state.
+    /// Whether it keeps state between records. If so, it has one replica, and planned migrations transfer the state.
     pub stateful: bool,
     /// The cluster connectors that it references.
     pub connectors: BTreeSet<String>,
@@ -237,10 +236,29 @@ pub struct PipelineState {
     pub protocol: u16,
     /// Its further workers, if it is placed and has `workers`.
     pub secondaries: Option<Secondaries>,
-    /// Set for the first replica of an incarnation that inherits the state of an earlier one. See [`crate::rescaling`].
+    /// Set for the first replica of an incarnation that inherits the state of an earlier one. Only 0.5.0 and earlier do that.
     pub rescaling: Option<Rescaling>,
     /// Whether it is a keyed replica that routes each record after decoding, rather than whole messages.
     pub routes_records: bool,
+    /// Set if it has replaced keyed replicas.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub merge: Option<MergedReplicas>,
+}
+
+/// Begins the note of a placement that has lost something when it merged the states of keyed replicas.
+pub const MERGE_NOTE: &str = "its keyed replicas were merged";
+
+/// The keyed replicas of 0.5.0 or earlier that a pipeline has replaced. It has the key and the checkpoint of the first.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct MergedReplicas {
+    pub replicas: u16,
+    pub partition_key: String,
+    /// The placements from this epoch on have the keys of all replicas.
+    pub epoch: EpochNumber,
+    /// The last epoch and the checkpoint of each other replica that has one.
+    pub others: BTreeMap<PipelineKey, (EpochNumber, Arc<CommittedCheckpoint>)>,
+    /// The first note with [`MERGE_NOTE`], and its Unix time. It outlasts restarts of the pipeline.
+    pub note: Option<(String, u64)>,
 }
 
 /// A placement that processed records, and so produced the pipeline's latest state.
@@ -290,7 +308,7 @@ pub enum Phase {
     Stranded { reason: String },
     /// It was terminated by an error in the pipeline itself.
     Failed { reason: String },
-    /// It holds its broker sessions, but processes no records until the replicas whose state it inherits have stopped.
+    /// A keyed replica of 0.5.0 or earlier waits for those whose state it inherits.
     Standby,
     /// Its set of workers or sessions must change. The reporting worker restarts it with a higher epoch, so no
     /// placement stays in this phase.

@@ -28,7 +28,7 @@ use rarog_api::coordinator_rpc::OwnershipCheck;
 use rarog_api::wire::{CheckpointSource, HeldPlacement, InstallOrder, ToAgent, ToCoordinator};
 use rarog_copies::{CheckpointContent, CheckpointKeeper, PreparedPlacement};
 use rarog_model::ids::{EpochNumber, PipelineKey, Uuid};
-use rarog_model::state::{CheckpointId, ClientSession, Phase};
+use rarog_model::state::{CheckpointId, ClientSession, MERGE_NOTE, Phase};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -159,14 +159,14 @@ impl Assignments {
                     self.record_confirmed(now);
                 }
             }
-            EngineEvent::AtMarker { pipeline, epoch } => self.end_at_marker(&pipeline, epoch, now),
             EngineEvent::Noted { pipeline, epoch, note } => {
                 let assignment =
                     self.assignments.get_mut(&pipeline).filter(|assignment| assignment.is_installed(epoch));
                 // The note is sent with the next report.
                 if let Some(assignment) = assignment {
-                    let fallback =
-                        assignment.note.take().filter(|earlier| earlier.contains(rarog_copies::FALLBACK_NOTE));
+                    let is_loss =
+                        |note: &String| note.contains(rarog_copies::FALLBACK_NOTE) || note.contains(MERGE_NOTE);
+                    let fallback = assignment.note.take().filter(is_loss);
                     assignment.note =
                         Some(fallback.map_or_else(|| note.clone(), |fallback| format!("{fallback}; {note}")));
                 }
@@ -419,9 +419,6 @@ impl Assignments {
     /// Installs the pipeline with the newest available state, which may have to be fetched first.
     fn start(&mut self, key: &PipelineKey, now_ms: u64) {
         let Some(assignment) = self.assignments.get_mut(key) else { return };
-        if assignment.order.stands_by() {
-            return self.install_with_state(key, None, now_ms);
-        }
         if assignment.order.checkpoint.as_ref().is_some_and(|source| source.id == CheckpointId::UNKNOWN) {
             assignment.stage = AssignmentStage::Restoring(Arc::default());
             return self.set_phase(key, Phase::Degraded { reason: UNKNOWN_STATE.into() }, now_ms);
@@ -438,9 +435,11 @@ impl Assignments {
         // A placement's in-memory state is newer than the checkpoints of earlier placements.
         let since = source.as_ref().map_or(0, |source| source.id.epoch + 1).max(last_run.map_or(0, |run| run.epoch));
         let state = self.states.newest(key, since, epoch);
-        let replicas = || assignment.order.takes_over.as_ref()?.states.clone().map(StateSource::Replicas);
-        let source = source.map(StateSource::Own).or_else(replicas);
-        if let Some(source) = source.filter(|_| state.is_none()) {
+        let source = match &assignment.order.merge {
+            Some(merge) => Some(StateSource::Replicas(merge.clone(), source)),
+            None => source.map(StateSource::Own),
+        };
+        if let (Some(source), None) = (source, &state) {
             let waiting = Arc::new(());
             let order = assignment.order.clone();
             self.restores.push(WaitingPlacement { order, source, waiting: Arc::downgrade(&waiting) });
@@ -513,9 +512,8 @@ impl Assignments {
         let order = assignment.order.clone();
         let ownership = self.ownership.clone();
         let (state, prepared) = state.unzip();
-        // A standby has nothing to checkpoint.
         let prepared = prepared.flatten();
-        let checkpoints = self.keeper.clone().filter(|_| !order.stands_by());
+        let checkpoints = self.keeper.clone();
         let installation = Assignment { order, state, prepared, ownership, checkpoints };
         match self.engine.install(installation) {
             Ok(()) => assignment.stage = AssignmentStage::Installed,

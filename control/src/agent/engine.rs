@@ -38,14 +38,16 @@ pub struct Assignment {
     pub checkpoints: Option<Arc<dyn CheckpointKeeper>>,
 }
 
-/// One replica's share of the state that earlier replicas have left.
+/// The merged states of keyed replicas.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct RedistributedContent {
+pub struct MergedState {
     /// The last chunk that the state covers.
     pub chunk: u64,
     pub content: CheckpointContent,
-    /// A human-readable note on any lost state.
-    pub note: Option<String>,
+    /// How the positions of the replicas differ, unless they had read up to the same message.
+    pub gap: Option<String>,
+    /// The state that could not be merged.
+    pub warnings: Vec<String>,
 }
 
 /// How to stop a pipeline.
@@ -69,8 +71,6 @@ pub enum EngineEvent {
     /// The outcome of [`Engine::release`]. Either the pipeline has stopped and this is its state
     /// ([`EngineEvent::Stopped`] follows), or there is none for this reason, and the pipeline keeps running.
     Released { pipeline: PipelineKey, epoch: EpochNumber, state: Result<ReleasedState, String> },
-    /// A pipeline has reached its end markers. Further input belongs to other replicas, which wait for its state.
-    AtMarker { pipeline: PipelineKey, epoch: EpochNumber },
     /// The brokers have confirmed the subscriptions of a placement. These are all the sessions and filters that it needs.
     Subscribed {
         pipeline: PipelineKey,
@@ -170,13 +170,12 @@ pub trait Engine: Send + Sync {
         Box::pin(std::future::ready(Ok(None)))
     }
 
-    /// Extracts the share of the order's pipeline from the states of earlier replicas, keyed by replica number. Returns
-    /// `None` if there is no state.
-    fn redistribute(
+    /// Merges the states of the replicas in [`InstallOrder::merge`], by replica number. Returns `None` if there are none.
+    fn merge(
         &self,
         _order: Arc<InstallOrder>,
         _states: BTreeMap<u16, CheckpointContent>,
-    ) -> Pending<'static, Result<Option<RedistributedContent>, Refused>> {
+    ) -> Pending<'static, Result<Option<MergedState>, Refused>> {
         Box::pin(std::future::ready(Ok(None)))
     }
 

@@ -17,6 +17,7 @@ mod endings;
 pub mod engine;
 pub mod fake_engine;
 mod handover;
+mod merges;
 pub mod newest_epochs;
 pub mod peer_links;
 mod preparations;
@@ -50,7 +51,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::runtime::Handle;
-use tokio::sync::{Semaphore, mpsc, oneshot, watch};
+use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
@@ -172,7 +173,6 @@ impl Agent {
             objects,
             http: http_of_copies,
             peers: of_peers.clone(),
-            redistributing: Arc::new(Semaphore::new(1)),
             silent_holders: Default::default(),
         };
         let parts = ReplicatorParts { sources: copies.clone(), rpc: rpc.clone() };

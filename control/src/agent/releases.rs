@@ -31,13 +31,6 @@ impl Assignments {
         let key = &order.pipeline;
         let Some(old) = self.assignments.get(key) else { return };
         let epoch = old.order.epoch;
-        if old.order.stands_by() {
-            // A standby has no work to finish.
-            if self.engine.stop(key, epoch, StopMode::Now).is_ok() {
-                self.endings.stop(key, epoch, now + REPLACE_LIMIT);
-            }
-            return;
-        }
         let is_newest = order.last_run.as_ref().is_none_or(|run| run.epoch <= epoch);
         let inherits_state = is_newest && (keeps_state(order) || keeps_state(&old.order));
         if inherits_state && self.engine.release(key, epoch).is_ok() {
@@ -102,15 +95,6 @@ impl Assignments {
         }
     }
 
-    /// Releases a pipeline that has reached its end marker, so that other replicas can resume from its state.
-    pub(super) fn end_at_marker(&mut self, key: &PipelineKey, epoch: EpochNumber, now: Duration) {
-        let is_installed = self.assignments.get(key).is_some_and(|assignment| assignment.is_installed(epoch));
-        if is_installed && self.endings.pending_release(key, epoch).is_none() {
-            self.endings.release(key, epoch, None);
-            self.request_release(key, epoch, now);
-        }
-    }
-
     /// Requests the state of a placement from the engine.
     fn request_release(&mut self, key: &PipelineKey, epoch: EpochNumber, now: Duration) {
         if self.engine.release(key, epoch).is_ok() {
@@ -160,7 +144,7 @@ impl Assignments {
             assignment.stage = AssignmentStage::HandingOver;
         }
         let Some(successor) = release.successor else {
-            // Either a newer placement starts here, or other replicas resume from the last checkpoint.
+            // A newer placement starts here.
             return self.handed_over(key, epoch, Ok(()), now_ms);
         };
         match state {

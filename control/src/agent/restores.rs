@@ -1,26 +1,23 @@
 //! Fetches the checkpoint that a placement starts from.
 
-use super::engine::{Engine, RedistributedContent};
+use super::engine::Engine;
+use super::merges::merge;
 use super::newest_epochs::OUTDATED_EPOCH;
 use super::preparations::PreparedPlacements;
-use rarog_api::wire::{CheckpointSource, InstallOrder, ReplicaCheckpoint};
+use rarog_api::wire::{CheckpointSource, InstallOrder, ReplicaMerge};
 use rarog_copies::{
     CheckpointContent, CheckpointKeeper, CheckpointOutcome, CheckpointQuery, CheckpointReplicator, FoundCheckpoint,
     PreparedPlacement, RestoreSources, newest_checkpoint,
 };
 use rarog_model::ids::{EpochNumber, PipelineKey};
 use rarog_model::state::CheckpointId;
-use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
-use tokio::sync::{Notify, mpsc};
+use tokio::sync::mpsc;
 use tokio::time::sleep;
 
 /// The delay before a failed checkpoint write is retried.
 const RETRY_DELAY: Duration = Duration::from_millis(250);
-
-/// The delay before retrying a state that the engine rejected.
-const REJECTED_RETRY_DELAY: Duration = Duration::from_secs(5);
 
 /// A placement that waits for its state.
 #[derive(Debug)]
@@ -36,8 +33,8 @@ pub struct WaitingPlacement {
 pub enum StateSource {
     /// A checkpoint of the same pipeline.
     Own(CheckpointSource),
-    /// The checkpoints of the previous replicas.
-    Replicas(Vec<ReplicaCheckpoint>),
+    /// The checkpoints of the keyed replicas that it replaces. The first of them is the pipeline's own.
+    Replicas(ReplicaMerge, Option<CheckpointSource>),
 }
 
 /// A progress update of a restore. Updates arrive in order.
@@ -67,14 +64,29 @@ pub async fn restore(
     updates: &mpsc::Sender<RestoreProgress>,
 ) {
     let WaitingPlacement { order, source, waiting } = request;
-    let mut source = match source {
-        StateSource::Own(source) => source,
-        StateSource::Replicas(replicas) => {
-            return redistribute(&order, replicas, &waiting, sources, engine, replicator, updates).await;
-        }
-    };
     let pipeline = order.pipeline.clone();
     let epoch = order.epoch;
+    let is_wanted = || waiting.strong_count() > 0 && !updates.is_closed();
+    let progress = |news| RestoreProgress { pipeline: pipeline.clone(), epoch, update: news };
+    // A dropped update is repeated on the next attempt.
+    let waits = |reason| _ = updates.try_send(progress(RestoreUpdate::Delayed(reason)));
+    let mut source = match source {
+        StateSource::Own(source) => source,
+        StateSource::Replicas(replicas, Some(source)) if source.id.epoch >= replicas.epoch => source,
+        StateSource::Replicas(replicas, first) => {
+            let Some((state, note)) = merge(&order, &replicas, first, sources, engine, &is_wanted, &waits).await else {
+                return;
+            };
+            if let Some((chunk, content)) = &state {
+                sources.keep_segments(content).await;
+                if !commit(replicator, &pipeline, CheckpointId { epoch, chunk: *chunk }, content, &is_wanted).await {
+                    return;
+                }
+            }
+            _ = updates.send(progress(RestoreUpdate::Found(state.map(|(_, content)| content), None, note))).await;
+            return;
+        }
+    };
     let prepared = prepared.take(&order);
     if source.copies.is_empty() {
         // The previous placement on this worker wrote the checkpoint, but the local copy may not be stored yet.
@@ -84,10 +96,6 @@ pub async fn restore(
     if source.copies.is_empty() {
         source.copies.push(sources.own_holder());
     }
-    let is_wanted = || waiting.strong_count() > 0 && !updates.is_closed();
-    let progress = |news| RestoreProgress { pipeline: pipeline.clone(), epoch, update: news };
-    // A dropped update is repeated on the next attempt.
-    let waits = |reason| _ = updates.try_send(progress(RestoreUpdate::Delayed(reason)));
     let query = CheckpointQuery { pipeline: &pipeline, epoch, known: &source, resumed_by: Some((&pipeline, epoch)) };
     let found = newest_checkpoint(sources, query, prepared.as_ref(), &is_wanted, &waits).await;
     // It may have been started from a backup in the meantime.
@@ -131,86 +139,4 @@ async fn commit(
         }
     }
     false
-}
-
-/// Builds a placement's initial state from the final checkpoints of the previous replicas and commits it, which makes
-/// those checkpoints obsolete.
-async fn redistribute(
-    order: &Arc<InstallOrder>,
-    mut replicas: Vec<ReplicaCheckpoint>,
-    waiting: &Weak<()>,
-    sources: &RestoreSources,
-    engine: &dyn Engine,
-    replicator: &CheckpointReplicator,
-    updates: &mpsc::Sender<RestoreProgress>,
-) {
-    let pipeline = order.pipeline.clone();
-    let epoch = order.epoch;
-    let is_wanted = || waiting.strong_count() > 0 && !updates.is_closed();
-    let progress = |news| RestoreProgress { pipeline: pipeline.clone(), epoch, update: news };
-    let is_stuck = Notify::new();
-    let waits = |reason| {
-        _ = updates.try_send(progress(RestoreUpdate::Delayed(reason)));
-        is_stuck.notify_one();
-    };
-    let (redistributed, notes) = loop {
-        // A redistribution holds all these states in memory, plus a copy of those that it splits. Acquiring fails only
-        // if the semaphore is closed.
-        let turn = sources.redistributing.acquire().await;
-        let mut states = BTreeMap::new();
-        let mut notes = Vec::new();
-        let read = async {
-            for ReplicaCheckpoint { pipeline: before, epoch, checkpoint } in &replicas {
-                let query = CheckpointQuery {
-                    pipeline: before,
-                    epoch: *epoch,
-                    known: checkpoint,
-                    resumed_by: Some((&pipeline, order.epoch)),
-                };
-                let found = newest_checkpoint(sources, query, None, &is_wanted, &waits).await;
-                let FoundCheckpoint { content, note, .. } = found?;
-                notes.extend(note);
-                states.insert(before.replica, content);
-            }
-            Some(())
-        };
-        let read = tokio::select! {
-            all = read => Some(all),
-            () = is_stuck.notified() => None,
-        };
-        let Some(all) = read else {
-            // Do not block other redistributions on an unavailable holder. The readable states are read again when it
-            // returns.
-            drop(turn);
-            replicas.rotate_left(states.len());
-            sleep(RETRY_DELAY).await;
-            if is_wanted() { continue } else { return }
-        };
-        if all.is_none() {
-            return;
-        }
-        let redistributed = engine.redistribute(order.clone(), states).await;
-        drop(turn);
-        match redistributed {
-            Ok(redistributed) => break (redistributed, notes),
-            Err(refused) if is_wanted() => {
-                waits(format!("cannot use the state of the previous replicas: {refused}"));
-                sleep(REJECTED_RETRY_DELAY).await;
-            }
-            Err(_) => return,
-        }
-    };
-    let (content, note) = match redistributed {
-        None => (None, None),
-        Some(RedistributedContent { chunk, content, note }) => {
-            sources.keep_segments(&content).await;
-            if !commit(replicator, &pipeline, CheckpointId { epoch, chunk }, &content, &is_wanted).await {
-                return;
-            }
-            let notes: Vec<String> = notes.into_iter().chain(note).collect();
-            (Some(content), (!notes.is_empty()).then(|| notes.join("; ")))
-        }
-    };
-    // Fails only if the process is shutting down.
-    _ = updates.send(progress(RestoreUpdate::Found(content, None, note))).await;
 }

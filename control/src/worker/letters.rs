@@ -65,14 +65,8 @@ pub trait DeadLetterAccess: Send + Sync {
     }
     /// Deletes the selected dead letters and returns their count.
     fn clear(&self, pipeline: Uuid, selection: &Selection) -> io::Result<u64>;
-    /// Replays dead letters through their original input path, and resolves to the number that failed again. For
-    /// `is_routed`, see [`ReplayRequest::to_all_replicas`].
-    fn replay(
-        &self,
-        pipeline: &PipelineKey,
-        letters: Vec<Letter>,
-        is_routed: bool,
-    ) -> Pending<'static, Result<u64, Refused>>;
+    /// Replays dead letters through their original input path, and resolves to the number that failed again.
+    fn replay(&self, pipeline: &PipelineKey, letters: Vec<Letter>) -> Pending<'static, Result<u64, Refused>>;
 }
 
 /// Takes the pipeline's process-wide replay lock. Concurrent replays would select the same dead letters.
@@ -159,7 +153,7 @@ pub async fn replay_into(
     if let Some(entries) = request.entries {
         let replayed = entries.len() as u64;
         let last_id = entries.last().map_or(0, |letter| letter.id);
-        let dead_again = send(&*local, &key, entries, request.to_all_replicas).await?;
+        let dead_again = send(&*local, &key, entries).await?;
         return Ok(Replayed { replayed, dead_again, last_id, has_more: false });
     }
     let id = id_of(&*local, id)?;
@@ -169,19 +163,14 @@ pub async fn replay_into(
     let DeadLetterPage { entries, has_more, .. } = on_disk(&local, move |letters| letters.find(id, &wanted)).await?;
     let Some(last_id) = entries.last().map(|letter| letter.id) else { return Ok(Replayed::default()) };
     let replayed = entries.len() as u64;
-    let dead_again = send(&*local, &key, entries, false).await?;
+    let dead_again = send(&*local, &key, entries).await?;
     let sent = Selection { until: Some(last_id), limit: None, ..selection };
     on_disk(&local, move |letters| letters.clear(id, &sent)).await?;
     Ok(Replayed { replayed, dead_again, last_id, has_more })
 }
 
-async fn send(
-    local: &dyn LocalPipelines,
-    key: &PipelineKey,
-    letters: Vec<Letter>,
-    is_routed: bool,
-) -> Result<u64, ApiError> {
-    local.dead_letters().replay(key, letters, is_routed).await.map_err(|refused| match refused {
+async fn send(local: &dyn LocalPipelines, key: &PipelineKey, letters: Vec<Letter>) -> Result<u64, ApiError> {
+    local.dead_letters().replay(key, letters).await.map_err(|refused| match refused {
         Refused::Unknown(key) => ApiError::no_pipeline(&key.name),
         Refused::NotConfirmed => ApiError::not_confirmed(refused.to_string()),
         other => ApiError::new(StatusCode::CONFLICT, "not_accepted", other.to_string()),

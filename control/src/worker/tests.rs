@@ -115,7 +115,7 @@ impl DeadLetterAccess for FakeDeadLetters {
         Ok((before - letters.len()) as u64)
     }
 
-    fn replay(&self, _: &PipelineKey, letters: Vec<Letter>, _: bool) -> Pending<'static, Result<u64, Refused>> {
+    fn replay(&self, _: &PipelineKey, letters: Vec<Letter>) -> Pending<'static, Result<u64, Refused>> {
         let dead: Vec<Letter> = letters.into_iter().filter(|letter| letter.raw == "bad").collect();
         for letter in &dead {
             self.add(&letter.reason, &letter.raw);

@@ -226,13 +226,11 @@ impl OperatorContext {
     }
 
     pub(crate) fn too_many_keys(&self, max_keys: usize, operator: &str, hint: &str) {
-        if !self.shared.start.hands_over {
-            self.shared.fail(format!(
-                "stream {}: {operator} keeps more than max_keys = {max_keys} keys, and nothing ever frees them; {hint}, \
+        self.shared.fail(format!(
+            "stream {}: {operator} keeps more than max_keys = {max_keys} keys, and nothing ever frees them; {hint}, \
                  or raise --max-keys",
-                self.stream()
-            ));
-        }
+            self.stream()
+        ));
     }
 
     /// Reports the records of the first input whose evaluation exceeded a limit.

@@ -17,16 +17,14 @@ pub struct StartPoint {
     pub operators: Option<Arc<PreparedOperators>>,
     /// For each source, its index at the time of the snapshot. `None` if the indices are unchanged.
     pub sources: Option<Arc<Vec<Option<u32>>>>,
-    /// Whether the run exists only to hand its state over to other replicas. If so, the key limit does not apply.
-    pub hands_over: bool,
     /// The tables that have no state and are loaded from their sources.
     pub new_tables: Vec<NodeId>,
 }
 
 impl StartPoint {
     pub(super) fn for_operators(&self) -> RunStart {
-        let StartPoint { chunk, states, sources, hands_over, new_tables, operators: _ } = self.clone();
-        RunStart { chunk, states, sources, hands_over, new_tables }
+        let StartPoint { chunk, states, sources, new_tables, operators: _ } = self.clone();
+        RunStart { chunk, states, sources, new_tables }
     }
 
     /// Returns the serialized size of the states.

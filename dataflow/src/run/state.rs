@@ -53,7 +53,6 @@ pub(crate) struct RunStart {
     pub states: Arc<OperatorStates>,
     /// For each source, its index at the time of the snapshot. `None` if the indices are unchanged.
     pub sources: Option<Arc<Vec<Option<u32>>>>,
-    pub hands_over: bool,
     /// The tables that have no state and are loaded from their sources.
     pub new_tables: Vec<NodeId>,
 }

@@ -33,7 +33,6 @@ pub use aggregate_function::{
     ParameterKind,
 };
 pub use alarm::{Alarm, AlarmCommandFields, AlarmRecord, command_inputs};
-pub use division::{ReplicaDivision, StateDivision};
 pub use expr_operator::{BinOp, UnOp};
 pub use join_key::{EquivalenceClass, equivalence_classes, join_key};
 pub use key_clock::{KeyClock, KeyClockOperator};

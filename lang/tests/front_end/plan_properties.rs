@@ -84,3 +84,25 @@ fn division_follows_renamed_keys() {
     assert_eq!(divided(renamed), [true, true]);
     assert_eq!(divided("stream C = R.partition_by(k, l).window(1m).aggregate(n: count())\n"), [false]);
 }
+
+#[test]
+fn operators_are_keyed_by_every_part_of_their_key() {
+    for (stream, is_keyed) in [
+        ("A.partition_by(k).window(1m).aggregate(n: count())", true),
+        ("A.partition_by(l, k).aggregate(n: count())", true),
+        ("A.distinct(l, k)", true),
+        ("A.select(k, l).distinct()", true),
+        ("join(A as a, B as b).on(a.l == b.l and a.k == b.k).window(1m).emit(l: a.l)", true),
+        ("A as a -> B as b .within(1m).partition_by(k).emit(l: a.l)", true),
+        ("A.partition_by(l).window(1m).aggregate(n: count())", false),
+        ("A.select(k: l).partition_by(k).aggregate(n: count())", false),
+        ("A.select(l).distinct()", false),
+        ("A.limit(3)", false),
+        ("join(A as a, B as b).on(a.k == b.l).window(1m).emit(l: a.l)", false),
+        ("A as a -> B as b .within(1m).emit(l: a.l)", false),
+    ] {
+        let plan = compile(&format!("stream S = {stream}\n"), &CompileOptions::default()).plan.expect(stream);
+        let mut stateful = (0..).zip(&plan.nodes).filter(|(_, node)| node.op.remembers_records());
+        assert_eq!(stateful.all(|(id, _)| plan.is_keyed_by(id, "k")), is_keyed, "{stream}");
+    }
+}

@@ -56,7 +56,7 @@ pub enum CheckpointFormatError {
 
 const OTHER_INPUT: &str = "use the original file, or start over with --forget";
 
-/// Why checkpoints cannot be opened, resumed or redistributed.
+/// Why checkpoints cannot be opened, resumed or merged.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum CheckpointError {

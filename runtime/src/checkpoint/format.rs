@@ -192,7 +192,7 @@ fn state(operator: &OperatorManifest, rest: &mut &[u8]) -> Result<OperatorState,
     state.map_err(|_| CheckpointFormatError::DamagedState { stream: operator.stream.clone() })
 }
 
-pub(super) fn take<'b>(rest: &mut &'b [u8], length: u64) -> Result<&'b [u8], CheckpointFormatError> {
+pub(crate) fn take<'b>(rest: &mut &'b [u8], length: u64) -> Result<&'b [u8], CheckpointFormatError> {
     let length = usize::try_from(length).ok().filter(|length| *length <= rest.len());
     let (taken, after) = rest.split_at(length.ok_or(CheckpointFormatError::Truncated)?);
     *rest = after;

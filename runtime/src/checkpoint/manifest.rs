@@ -47,7 +47,7 @@ pub struct Manifest {
     /// Sinks whose outputs are in the last attachments, one for each.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub sinks: Vec<SinkManifest>,
-    /// Which keys it holds, if it is the exported copy of one of several replicas.
+    /// Only in backups of replicas, which 0.5.0 and earlier wrote.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub layout: Option<ReplicaLayout>,
     /// Set if the members of a pipeline on several workers have stored their keys by themselves.
@@ -71,24 +71,12 @@ pub struct StoredParts {
     pub bytes: u64,
 }
 
-/// A replica, and how keys are divided between it and the others.
+/// A replica of a backup, and how keys were divided between it and the others.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReplicaLayout {
     pub replica: u16,
     pub replicas: u16,
     pub partition_key: Option<String>,
-    /// `None` if the worker did not report it.
-    pub routing: Option<KeyRouting>,
-}
-
-/// The function that maps a key to its replica.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum KeyRouting {
-    /// By the bin that holds the key's state.
-    Bins,
-    /// By a hash of the key's JSON text, which is unrelated to its bin.
-    JsonHash,
 }
 
 /// The position from which input is resumed.
@@ -122,9 +110,8 @@ pub struct LivePosition {
     pub timers: Option<i64>,
     /// Whether all inputs, and therefore event time, have ended.
     pub ended: bool,
-    /// By client id, the topics of rescaling markers that have not arrived. Messages before a marker belong to another
-    /// replica.
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    /// Set by 0.5.0 and earlier until the marker of a rescale had arrived.
+    #[serde(default, skip_serializing)]
     pub markers: BTreeMap<String, String>,
     /// The decoder state accumulated from the input.
     #[serde(default, skip_serializing_if = "CodecState::is_empty")]
@@ -204,7 +191,7 @@ pub struct FilePosition {
 #[cfg(test)]
 impl Manifest {
     /// Returns the manifest of a live pipeline `p` that has read nothing.
-    pub(super) fn example(chunk: u64, program: StableId, operators: Vec<OperatorManifest>) -> Manifest {
+    pub(crate) fn example(chunk: u64, program: StableId, operators: Vec<OperatorManifest>) -> Manifest {
         Manifest {
             format: FORMAT,
             build: "test".into(),

@@ -14,10 +14,9 @@
 //! Invariants: a checkpoint is stored only when every output that its records caused is confirmed, synced to disk or part of
 //! it. Acknowledgements that wait for a checkpoint are sent only after it is stored.
 
-pub mod backup;
 mod chain;
 mod error;
-mod format;
+pub(crate) mod format;
 mod log;
 mod loss_policy;
 mod machine;
@@ -29,7 +28,6 @@ mod pauses;
 mod position;
 mod prepared;
 mod record_limit;
-mod redistribution;
 mod resume;
 mod resume_point;
 mod schedule;
@@ -48,9 +46,11 @@ pub use chain::{ContentBlock, SharedContent};
 pub use error::{CheckpointError, CheckpointFormatError, OutputLoss, StorageError};
 pub use format::Checkpoint;
 pub use loss_policy::LossPolicy;
+#[cfg(test)]
+pub(crate) use manifest::Manifest;
 pub use manifest::{
-    FilePosition, FileProgress, InputPosition, KeyRouting, LivePosition, OutputPosition, PartsId, ReplicaLayout,
-    SinkManifest, SourcePosition, StoredParts,
+    FilePosition, FileProgress, InputPosition, LivePosition, OutputPosition, PartsId, ReplicaLayout, SinkManifest,
+    SourcePosition, StoredParts,
 };
 pub use output::StandardOutput;
 pub(crate) use parts::PartWriter;
@@ -58,7 +58,6 @@ pub use parts::{InheritedParts, PartOutcome, PartSource, PartStorage, copy_with_
 pub use pauses::PauseSummary;
 pub use position::merged_checksum;
 pub use prepared::{InitialState, PreparedState};
-pub use redistribution::{NewReplica, RedistributedState, redistribute};
 pub use resume::StateFit;
 pub use resume_point::ResumePoint;
 pub use spilled::{SpilledSegments, self_contained};
@@ -70,7 +69,7 @@ use crate::output::dead_letters::DeadFile;
 use crate::support::clock::Clock;
 use crate::support::error::PipelineError;
 use crate::support::reporter::Reporter;
-use chain::CheckpointChain;
+pub(crate) use chain::CheckpointChain;
 use machine::{CheckpointAction, CheckpointInput, CheckpointJob, CheckpointMachine, CheckpointNotice};
 use parking_lot::{Condvar, Mutex};
 use prepared::ReadState;
@@ -628,12 +627,6 @@ impl Checkpoints {
 pub fn copy_of(content: &SharedContent) -> Result<SharedContent, CheckpointFormatError> {
     let Some(opened) = chain::open(content) else { return Ok(content.clone()) };
     Ok(opened?.merge()?.0.into_content())
-}
-
-/// Returns the size of the segments that a stored checkpoint refers to.
-pub fn spilled_bytes(checkpoint: &SharedContent) -> u64 {
-    let head = checkpoint.spilled.as_ref().and_then(|_| chain::open(checkpoint)?.ok());
-    head.map_or(0, |opened| spilled::segments_of(&opened.into_head().states).bytes())
 }
 
 /// Whether a checkpoint holds outputs that are yet to be delivered.

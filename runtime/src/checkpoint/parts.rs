@@ -33,7 +33,7 @@ pub trait PartSource: Send + Sync {
 
 /// The destination for the parts of one member.
 pub trait PartStorage: PartSource {
-    /// Returns the epoch under which parts are stored, or `None` if some worker could not read them.
+    /// Returns the epoch under which parts are stored, or `None` if the primary stores the whole checkpoint.
     fn epoch(&self) -> Option<u64>;
 
     /// Runs `task` on a thread that may block.

@@ -2,7 +2,7 @@
 
 use crate::checkpoint::error::CheckpointError;
 use crate::checkpoint::format::Checkpoint;
-pub use rarog_dataflow::manifest::{ResumeReport, StateFit, StatefulProgram, describe_operator};
+pub use rarog_dataflow::manifest::{ResumeReport, StateFit, StatefulProgram};
 use rarog_dataflow::state::snapshot::{OperatorStates, hash_check};
 
 impl Checkpoint {

@@ -63,8 +63,12 @@ impl Checkpoint {
         Checkpoint::read(&content.rest)?.with_segments(content.spilled.as_ref())
     }
 
+    pub fn spilled_bytes(&self) -> u64 {
+        segments_of(&self.states).bytes()
+    }
+
     /// Sets where its segments are read. Fails if one is missing.
-    pub(super) fn with_segments(self, spilled: Option<&SpilledSegments>) -> Result<Checkpoint, CheckpointFormatError> {
+    pub(crate) fn with_segments(self, spilled: Option<&SpilledSegments>) -> Result<Checkpoint, CheckpointFormatError> {
         let available: BTreeSet<&SegmentHash> = spilled.iter().flat_map(|spilled| &spilled.hashes).collect();
         if !segments_of(&self.states).iter().all(|segment| available.contains(&segment.hash())) {
             return Err(CheckpointFormatError::MissingSegment);

@@ -4,7 +4,7 @@
 //! chunk marks it as unread, so that no absence fires (ADR 17). Records with timestamps need no such wait.
 
 use super::{IntakeState, LiveIntake};
-use crate::source::{ChunkBody, MergeScope, MessageBatch, MessageTimer, OpenSource};
+use crate::source::{ChunkBody, MessageBatch, MessageTimer, OpenSource};
 use crate::support::clock::format_age;
 use rarog_connectors::connector::{Backlog, ConnectionState};
 use rarog_dataflow::batch::Timing;
@@ -124,7 +124,7 @@ impl LiveIntake {
 
     /// Lets absences fire within a backlog that has timestamps, so that their operators need not buffer it.
     pub(super) fn update_absence_hold(&self, state: &mut IntakeState, inlet: usize, has_input: bool) {
-        let applies = state.backlogs.ends.is_some() && self.parts.merge_scope != MergeScope::Replica;
+        let applies = state.backlogs.ends.is_some();
         let (Some(backlog), true) = (&state.backlogs.unread[inlet], applies) else { return };
         let source = &state.sources[inlet];
         let is_connected = source.messages().is_some_and(|source| source.state() == ConnectionState::Connected);

@@ -2,7 +2,7 @@
 
 use super::clocks::ChunkArrival;
 use super::tickets::ends_backlog;
-use super::{IntakeState, LiveIntake, SharedClocks};
+use super::{IntakeState, LiveIntake, ObservedRecords, SharedClocks};
 use crate::order::ClockBounds;
 use crate::output::delivery::causes::of_messages;
 use crate::output::delivery::progress::{ChunkInlets, ChunkOrigin};
@@ -12,14 +12,11 @@ use rarog_connectors::message::Message;
 use rarog_dataflow::batch::Chunk;
 use rarog_dataflow::decode::{DecodedChunk, DecodedMessages};
 use rarog_dataflow::rt::PullResult;
-use rarog_plan::topic::MARKER_TOPICS;
 use std::sync::Arc;
 use std::time::{Instant, SystemTime};
 
 struct MessageOrigin {
     inlet: u32,
-    /// Whether a keyed replica keeps only its own records.
-    is_routed: bool,
     is_injected: bool,
 }
 
@@ -51,7 +48,6 @@ impl LiveIntake {
         bounds: &ClockBounds,
     ) -> Chunk {
         let source = chunk.source;
-        state.last_input = chunk.seq;
         chunk.follows = match (chunk.follows.take(), &bounds.follows) {
             (Some(ended), Some(merged)) => {
                 Some(Arc::new(ended.iter().zip(merged.iter()).map(|(a, b)| *a.max(b)).collect()))
@@ -94,14 +90,14 @@ impl LiveIntake {
                     batch.messages.len() >= self.parts.pace.records().unwrap_or(usize::MAX).min(self.parts.chunk_rows);
                 let has_slack = is_periodic && !is_full && !LiveIntake::is_waited_for(state);
                 state.linger.cut(batch.messages.len(), has_slack.then_some(state.sources.len()), now);
-                self.cut_messages(state, chunk, MessageOrigin { inlet, is_routed: true, is_injected: false }, batch)
+                self.cut_messages(state, chunk, MessageOrigin { inlet, is_injected: false }, batch)
             }
-            ChunkBody::Injected { messages, readings, retries, source, is_routed, cut } => {
+            ChunkBody::Injected { messages, readings, retries, source, cut } => {
                 cut(chunk.seq);
                 let chunk = Chunk { retries: (!retries.is_empty()).then(|| Arc::new(retries)), ..chunk };
                 state.last_injected = Some((chunk.seq, SystemTime::now()));
                 let batch = MessageBatch { messages, readings, sources: [source].into(), ..MessageBatch::default() };
-                self.cut_messages(state, chunk, MessageOrigin { inlet, is_routed, is_injected: true }, batch)
+                self.cut_messages(state, chunk, MessageOrigin { inlet, is_injected: true }, batch)
             }
             ChunkBody::Refresh(part, _) => self.cut_refresh(state, chunk, inlet, part),
             ChunkBody::Text(records) => self.cut_text(state, chunk, inlet, records),
@@ -113,17 +109,12 @@ impl LiveIntake {
         &self,
         state: &mut IntakeState,
         chunk: Chunk,
-        MessageOrigin { inlet, is_routed, is_injected }: MessageOrigin,
+        MessageOrigin { inlet, is_injected }: MessageOrigin,
         MessageBatch { messages, readings, sources, mixed, bounds, inlets, has_waited, .. }: MessageBatch,
     ) -> PullResult {
         let mut chunk = Chunk { has_waited, mixed: mixed.map(Arc::new), ..self.add_unit(state, chunk, inlet, &bounds) };
         if chunk.loading && messages.iter().all(|message| message.is_snapshot) {
             chunk.now = Some(*state.snapshot_at.get_or_insert(state.wall));
-        }
-        if !state.position.markers.is_empty() && messages.iter().any(|message| message.topic.starts_with(MARKER_TOPICS))
-        {
-            let client = state.position.clients.get(inlet as usize).cloned().unwrap_or_default();
-            state.position.markers.remove(&client);
         }
         let inlets = ChunkInlets { first: inlet, by_message: inlets };
         let mut is_urgent = false;
@@ -138,7 +129,8 @@ impl LiveIntake {
             if is_injected { Vec::new() } else { self.overlap_of_messages(state, &mut chunk, &messages, &readings) };
         let requests = if is_injected { Vec::new() } else { requests(state, &inlets, &messages) };
         let messages = Arc::new(messages);
-        let decoding = self.decoding(&messages, is_routed, chunk.seq, state.wall);
+        let records = || ObservedRecords::Messages(messages.clone());
+        self.parts.observers.show(chunk.seq, || messages.len() as u64, state.wall, records);
         self.parts.progress.open_mixed(chunk.seq, inlets, ChunkOrigin::Messages(messages.clone()));
         // Each other source that shares these records gets a chunk that only advances its clock.
         let owed = (sources.len() > 1).then(|| ClockPromise(SharedClocks::default()));
@@ -156,10 +148,11 @@ impl LiveIntake {
         let progress = self.parts.progress.clone();
         let clocks = self.clocks.clone();
         let replies = self.replies.clone();
+        let decoder = self.decoder.clone();
         PullResult::Chunk(Box::new(move || {
             let seq = chunk.seq;
             let DecodedMessages { chunk: mut decoded, messages: of_records } =
-                MessageEnvelope::decode(&messages, &readings, |incoming| decoding.decode(chunk, incoming));
+                MessageEnvelope::decode(&messages, &readings, |incoming| decoder.messages(chunk, incoming));
             if !requests.is_empty() {
                 progress.responses.decoded(&decoded, requests, &of_records);
             }

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 impl LiveIntake {
     pub(super) fn merge(&self, sources: &[OpenSource], mut routes: Vec<Vec<SourceRoute>>) -> Option<MergedSources> {
-        if self.parts.stands_by || !self.plan.remembers_records() {
+        if !self.plan.remembers_records() {
             return None;
         }
         let is_own = |source: u32| {
@@ -22,8 +22,6 @@ impl LiveIntake {
 
     /// Polls endpoints until one has input.
     pub(super) fn fill(&self, state: &mut IntakeState, now: Instant) {
-        let at_markers = |state: &IntakeState| state.sources.iter().filter(|source| source.is_at_marker()).count();
-        let were_at_markers = at_markers(state);
         for _ in 0..state.sources.len() {
             let index = state.turn;
             state.turn = (state.turn + 1) % state.sources.len();
@@ -38,9 +36,6 @@ impl LiveIntake {
             if state.next_ready().is_some() {
                 break;
             }
-        }
-        if let Some(notice) = self.parts.notice.as_ref().filter(|_| at_markers(state) > were_at_markers) {
-            notice();
         }
         if state.next_ready().is_none() && state.sources.iter().any(OpenSource::skipped_last_batch) {
             self.parts.wakers.wake();
@@ -58,7 +53,7 @@ impl LiveIntake {
             source.take(self.parts.chunk_rows, self.parts.pace.records(), &self.parts.clock)
         };
         let is_behind = is_paused || matches!(source, OpenSource::Text(text) if text.state().is_behind());
-        self.clocks.lock().set_endpoint(index, source.state_at_marker().or(is_behind.then_some(UnitState::Backlog)));
+        self.clocks.lock().set_endpoint(index, is_behind.then_some(UnitState::Backlog));
         self.note_poll(state, index, &Vec::from_iter(&bodies), now);
         self.note_end(state, index);
         for body in bodies {

@@ -24,7 +24,6 @@ mod positions;
 mod reinjection;
 pub(crate) mod remote_end;
 mod replies;
-mod routing;
 pub(crate) mod sequencer;
 pub mod signals;
 mod tables;
@@ -57,14 +56,14 @@ use positions::BarrierPositions;
 use rarog_connectors::connector::{ConnectionState, IncidentHook, MessageSource};
 use rarog_connectors::message::Receipt;
 use rarog_dataflow::batch::{RecordClocks, Timing};
-use rarog_dataflow::decode::{Decoder, RecordRouter, TimeCarryChain};
+use rarog_dataflow::decode::{Decoder, TimeCarryChain};
 use rarog_dataflow::observe::alarms::AlarmCommand;
 use rarog_dataflow::rt::{Intake, PullResult};
 use rarog_dataflow::run::EmissionPace;
 use rarog_plan::plan::Plan;
 use replies::Replies;
 use sequencer::Sequencer;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant, SystemTime};
 use tickets::Tickets;
@@ -103,14 +102,8 @@ pub struct IntakeParts {
     pub pace: Arc<EmissionPace>,
     /// Decides when to insert barriers, and receives their positions.
     pub checkpoints: Option<Arc<Checkpoints>>,
-    /// Whether to consume nothing and wait for other replicas to end.
-    pub stands_by: bool,
     /// Whether the end of all files stops the run instead of ending event time.
     pub keeps_time: bool,
-    /// Selects this replica's records.
-    pub router: Option<Arc<RecordRouter>>,
-    /// Called when the end marker is reached.
-    pub notice: Option<ChangeHook>,
     pub observers: Arc<IntakeObservers>,
     /// The sources whose initial table rows are awaited.
     pub loading: Vec<loading::LoadingSource>,
@@ -178,8 +171,6 @@ struct IntakeState {
     taken: Vec<Receipt>,
     /// Whether input has arrived since the last barrier.
     dirty: bool,
-    /// The last chunk that had input, or 0.
-    last_input: u64,
     /// The last chunk with injected events, and when it was cut.
     last_injected: Option<(u64, SystemTime)>,
     /// Whether the sinks are full.
@@ -270,7 +261,6 @@ impl LiveIntake {
             position: from,
             taken: Vec::new(),
             dirty: false,
-            last_input: 0,
             last_injected: None,
             is_full: false,
             is_state_full: false,
@@ -529,21 +519,9 @@ impl LiveIntake {
         self.state.lock().seq
     }
 
-    /// Returns the topics of the markers that have not yet arrived, by client id.
-    pub fn markers(&self) -> BTreeMap<String, String> {
-        self.state.lock().position.markers.clone()
-    }
-
     /// Returns whether the intake has yielded its end.
     pub fn has_ended(&self) -> bool {
         self.state.lock().phase == Phase::Ended
-    }
-
-    /// Returns the last chunk with input once every source has reached its end marker. Always `None` without sources.
-    pub fn last_before_markers(&self) -> Option<u64> {
-        let state = self.state.lock();
-        let is_drained = state.is_attached && state.ready.is_empty();
-        (is_drained && state.sources.iter().all(OpenSource::is_at_marker)).then_some(state.last_input)
     }
 
     /// Requests an early checkpoint of the input so far.
@@ -565,7 +543,7 @@ impl LiveIntake {
 
     /// Lets a source share chunks with others, unless something depends on the source of a chunk.
     fn allow_mixing(&self, source: &mut OpenSource) {
-        let mixes = self.plan.key_clocks.is_empty() && self.parts.merge_scope != MergeScope::Replica;
+        let mixes = self.plan.key_clocks.is_empty();
         match source {
             OpenSource::Messages(routed) => routed.mixes = mixes,
             OpenSource::Text(text) => {

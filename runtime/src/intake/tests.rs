@@ -2,13 +2,12 @@
 
 use super::*;
 use crate::checkpoint::SourcePosition;
-use crate::source::{RoutedMessages, SessionMarkers};
+use crate::source::RoutedMessages;
 use crate::support::clock::VirtualClock;
 use crate::support::secrets::Secrets;
 use crate::wiring::{DEFAULT_IDLE, SourceRoute, wire};
 use bytes::Bytes;
 use rarog_connectors::client_identity::ClientIdentity;
-use rarog_connectors::client_identity::PayloadFilter;
 use rarog_connectors::connector::Backlog;
 use rarog_connectors::connector::MessageCounts;
 use rarog_connectors::message::Message;
@@ -24,9 +23,7 @@ fn parts() -> IntakeParts {
         chunk_rows: CHUNK_ROWS,
         pace: Arc::default(),
         checkpoints: None,
-        stands_by: false,
         keeps_time: false,
-        router: None,
         observers: Arc::default(),
         loading: Vec::new(),
         connectors: Vec::new(),
@@ -36,7 +33,6 @@ fn parts() -> IntakeParts {
         clock: Clock::System,
         checkpointed_at: None,
         log: Box::new(|_| {}),
-        notice: None,
         member: None,
         divided_ids: None,
         alarms: None,
@@ -54,8 +50,6 @@ fn attach_after_stop_closes_sources() {
     let source = OpenSource::Messages(Box::new(RoutedMessages::new(
         Arc::new(Closable(closed.clone())),
         Vec::new(),
-        None,
-        Default::default(),
         intake.decoder.readings().clone(),
     )));
     intake.stop();
@@ -84,12 +78,9 @@ fn polls_again_after_filtered_messages() {
         is_history: false,
         history_end: None,
     };
-    let is_own = PayloadFilter::new(|payload| payload == b"own");
     intake.attach(vec![OpenSource::Messages(Box::new(RoutedMessages::new(
         Arc::new(TwoMessages(AtomicUsize::new(0))),
         vec![route],
-        Some(is_own),
-        SessionMarkers::default(),
         intake.decoder.readings().clone(),
     )))]);
     woken.store(false, Ordering::Release);
@@ -106,12 +97,12 @@ struct TwoMessages(AtomicUsize);
 
 impl MessageSource for TwoMessages {
     fn receive(&self, _limit: usize) -> Vec<Message> {
-        let payload: &[u8] = match self.0.fetch_add(1, Ordering::Relaxed) {
-            0 => b"theirs",
-            1 => b"own",
+        let topic = match self.0.fetch_add(1, Ordering::Relaxed) {
+            0 => "rarog/marker/other",
+            1 => "t",
             _ => return Vec::new(),
         };
-        vec![Message::new("t".into(), Bytes::from_static(payload))]
+        vec![Message::new(topic.into(), Bytes::from_static(b"own"))]
     }
 
     fn acknowledge(&self, _receipts: &mut dyn Iterator<Item = Receipt>) {}
@@ -201,13 +192,7 @@ fn open(stream: &str, connector_of_b: &str, clock: Clock) -> (LiveIntake, Vec<Ar
     let sessions: Vec<Arc<BusySession>> = wiring.sources.iter().map(|_| Arc::default()).collect();
     let sources = wiring.sources.into_iter().zip(&sessions).map(|(end, session)| {
         let readings = intake.decoder.readings().clone();
-        OpenSource::Messages(Box::new(RoutedMessages::new(
-            session.clone(),
-            end.routes,
-            None,
-            Default::default(),
-            readings,
-        )))
+        OpenSource::Messages(Box::new(RoutedMessages::new(session.clone(), end.routes, readings)))
     });
     intake.attach(sources.collect());
     (intake, sessions)

@@ -137,10 +137,7 @@ impl LiveIntake {
         if state.tickets.progress.is_none() {
             self.request_chunk(state, RequestContent::Report, now);
         }
-        if !self.parts.stands_by
-            && !state.tickets.is_barrier_requested
-            && self.checkpoint_due(state).is_some_and(|due| due.is_zero())
-        {
+        if !state.tickets.is_barrier_requested && self.checkpoint_due(state).is_some_and(|due| due.is_zero()) {
             state.tickets.is_barrier_requested = true;
             self.send(state, SequencerInput::Barrier);
         }
@@ -154,7 +151,7 @@ impl LiveIntake {
 
     /// Returns when to request the next barrier, unless the ticker comes first.
     fn until_barrier(&self, state: &IntakeState) -> Option<Duration> {
-        if self.parts.stands_by || state.tickets.is_barrier_requested || !self.parts.clock.is_real() {
+        if state.tickets.is_barrier_requested || !self.parts.clock.is_real() {
             return None;
         }
         self.checkpoint_due(state).filter(|due| *due < ticker::MAX_INTERVAL)
@@ -216,7 +213,7 @@ impl LiveIntake {
             return self.request_chunk(state, RequestContent::Commands, now);
         }
         let has_input = state.next_ready().is_some() || self.awaits_source_end(state);
-        let is_running = state.phase == Phase::Running && !self.parts.stands_by;
+        let is_running = state.phase == Phase::Running;
         if has_input || state.tickets.are_awaited() || state.is_full || !is_running {
             return;
         }
@@ -265,9 +262,7 @@ impl LiveIntake {
                     || state.position.sources.is_empty() && is_secondary)
         };
         let input = match state.phase {
-            Phase::Running if is_drained && !self.parts.stands_by && has_ended() && (self.parts.end_gate)() => {
-                InputProgress::Ended
-            }
+            Phase::Running if is_drained && has_ended() && (self.parts.end_gate)() => InputProgress::Ended,
             Phase::Running => InputProgress::Open,
             Phase::Stopping if !is_drained => InputProgress::Stopping,
             Phase::Stopping | Phase::Ended => InputProgress::Stopped,

@@ -9,7 +9,7 @@ use crate::reader::dataset::Dataset;
 use crate::run::report::RunContext;
 use crate::source::MergeScope;
 use crate::support::error::{InputError, PipelineError};
-use crate::wiring::{SourceEndpoint, SourceRoute, Wiring};
+use crate::wiring::{SourceRoute, Wiring};
 use rarog_connectors::access::Resource;
 use rarog_connectors::certificate_expiry::CertificateExpiry;
 use rarog_connectors::connector::FileRecovery;
@@ -76,14 +76,8 @@ pub(super) fn certificates(wiring: &mut Wiring) -> BTreeMap<Arc<str>, Certificat
     all
 }
 
-pub(super) fn merge_scope(sources: &[SourceEndpoint], options: &PipelineOptions) -> MergeScope {
-    if options.member.is_some() {
-        MergeScope::Member
-    } else if options.partition.is_some() || sources.iter().any(|end| end.payloads.is_some()) {
-        MergeScope::Replica
-    } else {
-        MergeScope::All
-    }
+pub(super) fn merge_scope(options: &PipelineOptions) -> MergeScope {
+    if options.member.is_some() { MergeScope::Member } else { MergeScope::All }
 }
 
 /// Enables sorting in the sources, and passes the resume point to the sinks.

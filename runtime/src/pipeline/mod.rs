@@ -198,18 +198,6 @@ impl LivePipeline {
         self.trouble.give_up();
     }
 
-    /// Returns whether all sources have reached their end markers and the outboxes are handed over, so that other
-    /// replicas can continue from this state.
-    pub fn is_at_markers(&self) -> bool {
-        let Some(last) = self.intake.last_before_markers() else { return false };
-        let outboxes = self.sinks.iter().flat_map(|open| &open.outbox);
-        let are_handed_over = outboxes.filter(|outbox| !outbox.hand_over(last)).count() == 0;
-        if !are_handed_over {
-            self.intake.hurry();
-        }
-        are_handed_over
-    }
-
     /// Returns the status of all endpoints, sinks first. A paused pipeline has only sinks.
     pub fn ends(&self) -> Vec<EndpointStatus> {
         let open = self.intake.sources();

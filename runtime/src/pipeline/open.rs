@@ -33,7 +33,6 @@ use parking_lot::Mutex;
 use rarog_connectors::connector::Incident;
 use rarog_connectors::error::OpenError;
 use rarog_dataflow::clock::ClockMode;
-use rarog_dataflow::decode::RecordRouter;
 use rarog_dataflow::rt::PipelineJob;
 use rarog_dataflow::run::RunEnvironment;
 use rarog_dataflow::state::spill::RunSpill;
@@ -78,9 +77,9 @@ impl LivePipeline {
         options: &PipelineOptions,
     ) -> Result<(Arc<LivePipeline>, PipelineJob), PipelineError> {
         assert!(beginning.parts.is_none(), "the parts of the checkpoint have been read");
-        let loading = if options.stands_by { Vec::new() } else { beginning.loading_sources(&mut wiring.sources) };
+        let loading = beginning.loading_sources(&mut wiring.sources);
         prepare_endpoints(name, &mut wiring, &beginning, context, options)?;
-        let recording_header = RecordingHeader::new(&wiring, options.partition.clone());
+        let recording_header = RecordingHeader::new(&wiring);
         let storing = storing(&wiring, beginning.checkpoints.clone(), beginning.standard.take());
         let graph = Arc::new(SourceGraph::new(&wiring));
         let servers = servers(&wiring);
@@ -266,7 +265,7 @@ impl<'o> Opening<'o> {
             connectors: sources.iter().map(|end| end.name.connector.clone()).collect(),
             routes: sources.iter().map(|end| end.routes.clone()).collect(),
             graph,
-            merge_scope: merge_scope(sources, options),
+            merge_scope: merge_scope(options),
             clock: options.clock.clone(),
             checkpointed_at,
             log: watch.log_hook(),
@@ -277,10 +276,7 @@ impl<'o> Opening<'o> {
             chunk_rows: options.chunk_rows.unwrap_or(intake::CHUNK_ROWS * chunk_scale(members(options))),
             pace: self.env.pace.clone(),
             checkpoints: self.checkpoints.clone(),
-            stands_by: options.stands_by,
             keeps_time: options.keeps_time,
-            router: options.partition.as_ref().map(|partition| Arc::new(RecordRouter::new(&self.plan, partition))),
-            notice: options.notice.clone(),
             member: options.member.clone().map(|member| member as _),
             alarms: self.alarms.clone(),
             divided_ids: units.map(|units| intake::DividedIds { units, identity: self.identity }),

@@ -6,7 +6,6 @@ use crate::output::delivery::output_id::ProducerIdentity;
 use crate::pipeline::distributed::Member;
 use crate::support::clock::Clock;
 use rarog_connectors::client_identity::SuccessorCheck;
-use rarog_dataflow::decode::ReplicaPartition;
 use rarog_dataflow::observe::trace::RetentionBudget;
 use rarog_dataflow::state::spill::SpillPool;
 use std::path::PathBuf;
@@ -27,8 +26,6 @@ pub struct PipelineOptions {
     /// The identity from which output ids are derived. Defaults to one based on the pipeline's name.
     pub identity: Option<ProducerIdentity>,
     pub notice: Option<ChangeHook>,
-    /// Whether to create the sessions and then wait for other replicas to end.
-    pub stands_by: bool,
     /// Whether the sources stay closed, as if their brokers were unreachable.
     pub is_paused: bool,
     /// Where sources record their topic filters.
@@ -37,8 +34,6 @@ pub struct PipelineOptions {
     pub sorts: bool,
     /// Whether event time stops at the last event when all files have ended.
     pub keeps_time: bool,
-    /// The records to keep, if replicas partition them after decoding.
-    pub partition: Option<ReplicaPartition>,
     /// Detects a takeover of the client ids.
     pub successor: Option<SuccessorCheck>,
     /// Set if the pipeline runs on several workers.

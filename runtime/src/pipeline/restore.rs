@@ -1,4 +1,4 @@
-//! Turns a replica's share of a backup into a state that the replica can start from.
+//! Turns a backup into a state that a pipeline can start from.
 //!
 //! The pipeline has kept running since the backup: brokers do not redeliver what was acknowledged meanwhile, and output
 //! files are not truncated.
@@ -13,18 +13,13 @@ use crate::support::reporter::Reporter;
 use crate::wiring::Wiring;
 use rarog_connectors::connector::EarlierSender;
 
-/// A replica that is down because its state is lost.
-pub struct LostState<'l> {
-    /// The chunk of its last committed checkpoint.
-    pub chunk: u64,
-    /// The topic of the rescaling marker after which it starts, if it has never run.
-    pub marker: Option<&'l str>,
-}
-
-/// The replica that a backup is restored into.
-pub enum RestoredReplica<'r> {
+/// The pipeline that a backup is restored into.
+pub enum RestoreTarget<'r> {
     Running(&'r LivePipeline),
-    Lost(LostState<'r>),
+    /// It is down because its state is lost. `chunk` is that of its last committed checkpoint.
+    Lost {
+        chunk: u64,
+    },
 }
 
 pub struct PreparedRestore {
@@ -36,11 +31,11 @@ pub struct PreparedRestore {
 pub fn prepare_restore(
     mut checkpoint: Checkpoint,
     wiring: &Wiring,
-    replica: RestoredReplica<'_>,
+    target: RestoreTarget<'_>,
 ) -> Result<PreparedRestore, ResumeError> {
-    let (running, lost) = match replica {
-        RestoredReplica::Running(pipeline) => (Some(pipeline), None),
-        RestoredReplica::Lost(lost) => (None, Some(lost)),
+    let (running, lost) = match target {
+        RestoreTarget::Running(pipeline) => (Some(pipeline), None),
+        RestoreTarget::Lost { chunk } => (None, Some(chunk)),
     };
     let manifest = &mut checkpoint.manifest;
     let InputPosition::Live(position) = &mut manifest.input else { return Err(CheckpointError::NotLive.into()) };
@@ -54,17 +49,13 @@ pub fn prepare_restore(
     // redeliveries of messages that the backup covers, and has not sent the outputs after its last committed
     // checkpoint.
     let has_sessions = position.clients == clients && clients.iter().any(|client| !client.is_empty());
-    let interrupted = lost.as_ref().filter(|_| has_sessions);
-    let keeps_outputs = interrupted.is_some_and(|lost| manifest.chunk >= lost.chunk);
+    let interrupted = if has_sessions { lost } else { None };
+    let keeps_outputs = interrupted.is_some_and(|lost| manifest.chunk >= lost);
     if interrupted.is_none() {
         position.clients.clear();
     }
     position.markers.clear();
-    if let Some(LostState { chunk, marker }) = lost {
-        let sessions = clients.into_iter().filter(|client| !client.is_empty());
-        position.markers.extend(sessions.filter_map(|client| Some((client, marker?.to_owned()))));
-        manifest.chunk = manifest.chunk.max(chunk);
-    }
+    manifest.chunk = manifest.chunk.max(lost.unwrap_or(0));
     manifest.outputs.clear();
     let mut warnings = Vec::new();
     if !keeps_outputs {
@@ -153,8 +144,8 @@ impl PendingBackup {
     }
 }
 
-/// Renames stored sources to their names in this replica, so that they keep their clocks. A name is a client id and a
-/// filter, and client ids differ between clusters and replicas.
+/// Renames stored sources to their names in this pipeline, so that they keep their clocks. A name is a client id and a
+/// filter, and client ids differ between clusters.
 fn rename_sources(position: &mut LivePosition, names: &[String], clients: &[String]) {
     fn filter<'n>(name: &'n str, clients: &[String]) -> Option<&'n str> {
         name.split_once(' ').filter(|(client, _)| clients.iter().any(|known| known == client)).map(|(_, filter)| filter)

@@ -3,12 +3,13 @@
 use super::edit::{CarriedPosition, carry_over};
 use crate::checkpoint::{
     self, Checkpoint, CheckpointError, CheckpointFormatError, CheckpointSettings, CheckpointStorage, Checkpoints,
-    FilePosition, InheritedParts, InitialState, InputPosition, LivePosition, LossPolicy, NewReplica, OutputPosition,
-    PartSource, PreparedState, RedistributedState, ResumePoint, SeenMessages, SharedContent, SinkManifest, SinkOutputs,
-    SourcePosition, StandardOutput, truncate_to,
+    FilePosition, InheritedParts, InitialState, InputPosition, LivePosition, LossPolicy, OutputPosition, PartSource,
+    PreparedState, ResumePoint, SeenMessages, SharedContent, SinkManifest, SinkOutputs, SourcePosition, StandardOutput,
+    truncate_to,
 };
 use crate::intake::LiveIntake;
 use crate::intake::loading::LoadingSource;
+use crate::migrate::replicas::unfinished_rescale;
 use crate::run::replay::MergedInputs;
 use crate::support::reporter::Reporter;
 use crate::wiring::{SourceEndpoint, SourceRoute, Wiring};
@@ -16,8 +17,7 @@ use rarog_dataflow::clock::ClockMode;
 use rarog_dataflow::rt::StartPoint;
 use rarog_dataflow::run::PeerLayout;
 use rarog_plan::edit::{Endpoint, Impact, ImpactKind, OperatorOutcome};
-use rarog_plan::plan::{Plan, ReplicaDivision};
-use std::collections::BTreeMap;
+use rarog_plan::plan::Plan;
 use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -199,12 +199,10 @@ pub fn resume_on_worker(
 ) -> Result<LiveStart, ResumeError> {
     let (checkpoints, resumed) = Checkpoints::of_cluster(name, incarnation, &wiring.plan, state, shared, reporter)?;
     let fresh = LiveStart { checkpoints: Some(checkpoints), ..LiveStart::fresh(wiring) };
-    let mut start = match resumed {
-        None => fresh,
-        Some(resumed) => resume(resumed, name, RunInput::Connectors(wiring), fresh, reporter)?,
-    };
-    start.start.hands_over = wiring.sources.iter().any(|end| end.markers.ends_at.is_some());
-    Ok(start)
+    match resumed {
+        None => Ok(fresh),
+        Some(resumed) => resume(resumed, name, RunInput::Connectors(wiring), fresh, reporter),
+    }
 }
 
 /// Preloads a state for a pipeline that will soon start from a later one. Returns `None` if the state can only be
@@ -212,23 +210,6 @@ pub fn resume_on_worker(
 pub fn prepare(content: SharedContent, wiring: &Wiring) -> Result<Option<PreparedState>, ResumeError> {
     let clock_mode = ClockMode::live(wiring.idle.len());
     Ok(PreparedState::new(&wiring.plan, content, clock_mode, |saved| numbers(&wiring.stored_places(&saved.sources)))?)
-}
-
-/// Builds the initial state of one new replica from the states of the old replicas. `field_before` is the previous
-/// partition key, and `marker` the topic of the marker after which the replica starts.
-pub fn redistribute(
-    old: BTreeMap<usize, SharedContent>,
-    wiring: &Wiring,
-    replica: usize,
-    division: ReplicaDivision<'_>,
-    field_before: Option<&str>,
-    marker: &str,
-) -> Result<Option<RedistributedState>, ResumeError> {
-    let clients = wiring.client_ids().into_iter().filter(|client| !client.is_empty());
-    let markers = clients.map(|client| (client, marker.to_owned())).collect();
-    let sources = &wiring.position_names()[..];
-    let markers = &markers;
-    Ok(checkpoint::redistribute(old, &wiring.plan, &NewReplica { replica, division, field_before, sources, markers })?)
 }
 
 /// Rebases a state from [`prepare_restore`](super::restore::prepare_restore) onto the end of this intake and adds the
@@ -240,9 +221,6 @@ pub fn rebase_restored(
 ) -> Result<SharedContent, ResumeError> {
     let mut checkpoint = Checkpoint::of_content(state)?;
     checkpoint.manifest.chunk = checkpoint.manifest.chunk.max(intake.next_chunk());
-    if let InputPosition::Live(position) = &mut checkpoint.manifest.input {
-        position.markers = intake.markers();
-    }
     let own = checkpoint.take_outputs()?;
     // A sink continues one lineage of writer names, and the restored one may have outputs in doubt.
     let is_continued = |sink: &SinkManifest| {
@@ -266,10 +244,6 @@ pub(crate) fn resume_sources(wiring: &mut Wiring, saved: &LivePosition, seen: &[
             end.setup.resume_partitions(positions);
         }
         let client_id = end.setup.session().map(|session| session.client_id);
-        end.markers.starts_after = client_id.as_ref().and_then(|client| saved.markers.get(client).cloned());
-        if let Some(marker) = &end.markers.starts_after {
-            end.setup.start_after(marker);
-        }
         let index = saved.clients.iter().position(|client| Some(client) == client_id.as_ref());
         let recognised = index.map(|index| seen.get(index).cloned().unwrap_or_default());
         recognised.inspect(|recognised| end.setup.resume(recognised)).unwrap_or_default()
@@ -345,6 +319,7 @@ fn take_over(
             source.unopened_since = source.unopened_since.or(resumed.checkpointed_at);
         }
     }
+    resumed.gaps.extend(unfinished_rescale(saved));
     let left: usize = resumed.outputs.iter().map(|sink| sink.outputs.len()).sum();
 
     if saved.ended && left == 0 {

@@ -1,12 +1,13 @@
 //! Decodes recorded chunks as the intake decoded the originals.
 
-use super::format::{ChunkHeader, FOREIGN, REJECTED, RecordedChunk, RecordedLine, RejectedRecord, TextTime};
+use super::format::{ChunkHeader, REJECTED, RecordedChunk, RecordedLine, RejectedRecord, TextTime};
 use super::sources::RecordedSources;
+use crate::migrate::replicas::{FOREIGN, ReplicaReplay};
 use crate::wiring::DEFAULT_IDLE;
 use rarog_dataflow::batch::{Chunk, IdleClock};
 use rarog_dataflow::decode::{
-    BrokerEnvelope, DeadRecord, DecodedChunk, Decoder, IncomingMessage, JSON_DEPTH, RecordRouter, RecordSource,
-    RecordedBytes, RecordedMessage, SourceFile, TextSyntax, TimeCarry, TimeCarryChain, TimedRecords, TopicReading,
+    BrokerEnvelope, DeadRecord, DecodedChunk, Decoder, IncomingMessage, JSON_DEPTH, RecordSource, RecordedBytes,
+    RecordedMessage, SourceFile, TextSyntax, TimeCarry, TimeCarryChain, TimedRecords, TopicReading,
 };
 use rarog_plan::evt::{LineContent, content, write_event};
 use std::collections::{BTreeSet, HashMap};
@@ -14,15 +15,15 @@ use std::sync::Arc;
 
 pub struct ChunkDecoder {
     pub sources: RecordedSources,
-    router: Option<RecordRouter>,
+    replica: Option<ReplicaReplay>,
     /// If routes are split, the time of each one's last record.
     last_active: Vec<i64>,
 }
 
 impl ChunkDecoder {
     pub fn new(sources: RecordedSources) -> ChunkDecoder {
-        let router = sources.header.replica.as_ref().map(|replica| RecordRouter::new(&sources.plan, replica));
-        ChunkDecoder { sources, router, last_active: Vec::new() }
+        let replica = sources.header.replica.as_ref().map(|replica| ReplicaReplay::new(&sources.plan, replica));
+        ChunkDecoder { sources, replica, last_active: Vec::new() }
     }
 
     pub fn decode(&self, decoder: &Decoder, recorded: &RecordedChunk, seq: u64) -> DecodedChunk {
@@ -105,8 +106,10 @@ impl ChunkDecoder {
             envelope: message.envelope.as_ref().map(|envelope| envelope as &dyn BrokerEnvelope),
         });
         let incoming: Vec<_> = incoming.collect();
-        let mut decoded = match &self.router {
-            Some(router) if header.routed => router.route(chunk, &incoming).decoded.chunk,
+        let mut decoded = match &self.replica {
+            Some(replica) if header.routed => {
+                replica.decode(chunk, &incoming, |index| lines[index].text.starts_with(FOREIGN))
+            }
             _ => decoder.messages(chunk, &incoming).chunk,
         };
         let dead = decoded.dead.iter_mut().map(|dead| (dead.index, &mut dead.position));

@@ -7,10 +7,11 @@
 //! {"@topic":"b","ts":1767225599000}
 //! ```
 
+use crate::migrate::replicas::RecordedReplica;
 use crate::wiring::Wiring;
 use rarog_dataflow::batch::{Chunk, ChunkSender, IdleClock};
 use rarog_dataflow::clock::history::ChunkHistory;
-use rarog_dataflow::decode::{DecodedChunk, RecordedBytes, ReplicaPartition};
+use rarog_dataflow::decode::{DecodedChunk, RecordedBytes};
 use rarog_dataflow::observe::alarms::AlarmCommand;
 use rarog_dataflow::state::time::NEVER;
 use rarog_plan::plan::Plan;
@@ -23,8 +24,6 @@ pub const HEADER: &str = "#recording ";
 /// A part of the snapshot, which is a checkpoint in base64.
 pub const STATE: &str = "#state ";
 pub const CHUNK: &str = "#chunk ";
-/// A message for another keyed replica. It only moves the clocks.
-pub const FOREIGN: &str = "#foreign ";
 /// A [`RejectedRecord`].
 pub const REJECTED: &str = "#rejected ";
 
@@ -94,8 +93,9 @@ pub struct RecordingHeader {
     pub version: u32,
     pub sources: usize,
     pub subscriptions: Vec<RecordedSubscription>,
+    /// Only in recordings of 0.5.0 and earlier.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub replica: Option<ReplicaPartition>,
+    pub replica: Option<RecordedReplica>,
 }
 
 /// A `.from`, without parameters that could hold secrets.
@@ -140,7 +140,7 @@ impl RecordedSubscription {
 }
 
 impl RecordingHeader {
-    pub fn new(wiring: &Wiring, replica: Option<ReplicaPartition>) -> RecordingHeader {
+    pub fn new(wiring: &Wiring) -> RecordingHeader {
         let plan = &wiring.plan;
         let mut subscriptions = Vec::new();
         let is_joined = !plan.needs_source_clocks() && wiring.sources.iter().any(|end| end.routes.len() > 1);
@@ -154,7 +154,7 @@ impl RecordingHeader {
                 ..RecordedSubscription::unwired(plan, *index as usize)
             }));
         }
-        RecordingHeader { version: VERSION, sources: wiring.idle.len(), subscriptions, replica }
+        RecordingHeader { version: VERSION, sources: wiring.idle.len(), subscriptions, replica: None }
     }
 }
 
@@ -194,7 +194,7 @@ pub struct ChunkHeader {
     /// Set if the records are fetched table rows.
     #[serde(skip_serializing_if = "is_default")]
     pub table: Option<Arc<str>>,
-    /// Whether a keyed replica keeps only its own records.
+    /// Whether [`RecordingHeader::replica`] kept only its own records.
     #[serde(skip_serializing_if = "is_default")]
     pub routed: bool,
     #[serde(skip_serializing_if = "is_default")]

@@ -7,7 +7,7 @@
 //! ```
 //! Invariant: a line preserves the record's type, fields and event time. Arrival times have millisecond precision.
 
-use super::format::{FOREIGN, REJECTED, RejectedRecord, TextTime, tagged};
+use super::format::{REJECTED, RejectedRecord, TextTime, tagged};
 use crate::recording::observers::{ObservedChunk, ObservedRecords};
 use crate::source::MessageEnvelope;
 use crate::wiring::tables::TableRoute;
@@ -15,7 +15,6 @@ use rarog_connectors::message::Message;
 use rarog_dataflow::decode::{Decoder, RecordedBytes, TextChunk, TextSyntax, TranslatedRecord};
 use rarog_dataflow::limits::message_bytes;
 use rarog_plan::plan::{MessageFormat, Plan, TABLE_MEMBER};
-use rarog_plan::topic::MARKER_TOPICS;
 use rarog_plan::value::text::write_json_string;
 use serde_json::Value;
 
@@ -33,22 +32,14 @@ pub fn render(chunk: &mut ObservedChunk, plan: &Plan, decoder: &Decoder, is_plai
     let is_evt = |part: &TextChunk| part.syntax == TextSyntax::Evt;
     chunk.lines = match records {
         ObservedRecords::Messages(messages) => {
-            header.routed = chunk.own_messages.is_some();
             let not_json: Vec<_> =
                 plan.subscriptions.iter().filter(|of| of.form.format != MessageFormat::Json).collect();
-            let of_message = |(index, message): (usize, &Message)| {
+            let of_message = |message: &Message| {
                 let mut patterns = not_json.iter().map(|of| of.topic.as_ref());
                 let is_verbatim = !is_plain && patterns.any(|of| of.is_none_or(|of| of.matches(&message.topic)));
-                let line = || line(message, now, decoder, is_verbatim);
-                match &chunk.own_messages {
-                    _ if message.topic.starts_with(MARKER_TOPICS) => None,
-                    Some(own) if own.binary_search(&index).is_err() => {
-                        (!is_plain).then(|| FOREIGN.to_owned() + &line())
-                    }
-                    _ => Some(line()),
-                }
+                line(message, now, decoder, is_verbatim)
             };
-            messages.iter().enumerate().filter_map(of_message).collect()
+            messages.iter().map(of_message).collect()
         }
         ObservedRecords::Text { part, .. } if is_plain && is_evt(&part) => plain_lines(&part.text, str::to_owned),
         ObservedRecords::Text { part, .. } if is_plain => plain_lines(&decoder.json_lines(&part), object_line),

@@ -85,8 +85,6 @@ pub(crate) struct ObservedChunk {
     pub record_count: u64,
     /// The source of each message, if they differ.
     pub sources: Vec<u32>,
-    /// The indices of the messages that a keyed replica keeps.
-    pub own_messages: Option<Vec<usize>>,
     pub lines: Vec<String>,
     /// The recorded `.enrich` responses, as lines.
     pub answers: String,

@@ -2,11 +2,11 @@
 
 use super::decoder::ChunkDecoder;
 use super::format::{
-    CHUNK, ChunkHeader, FOREIGN, HEADER, REJECTED, RecordedChunk, RecordedLine, RecordingHeader, STATE, VERSION,
-    is_header,
+    CHUNK, ChunkHeader, HEADER, REJECTED, RecordedChunk, RecordedLine, RecordingHeader, STATE, VERSION, is_header,
 };
 use super::snapshot::RecordedSnapshot;
 use super::sources::RecordedSources;
+use crate::migrate::replicas::FOREIGN;
 use crate::support::error::InputError;
 use crate::support::reporter::{Reporter, on_one_line};
 use rarog_dataflow::clock::ClockMode;

@@ -24,8 +24,6 @@ pub enum MergeScope {
     All,
     /// A member merges the units of one ordered group or one source. The sequencer aligns the others.
     Member,
-    /// A keyed replica merges the units of one endpoint.
-    Replica,
 }
 
 /// The parameters of a poll.
@@ -96,25 +94,22 @@ pub struct MergedProgress {
 }
 
 impl MergeRules {
-    fn are_related(&self, one: u32, other: u32, is_same_endpoint: bool) -> bool {
+    fn are_related(&self, one: u32, other: u32) -> bool {
         let group = |source| self.relations.group_of(source);
         self.relations.share_operator(one, other)
             && match self.scope {
                 MergeScope::All => true,
                 MergeScope::Member => one == other || group(one).is_some() && group(one) == group(other),
-                MergeScope::Replica => is_same_endpoint,
             }
     }
 
     fn are_classes_related(&self, one: &UnitClass, other: &UnitClass) -> bool {
-        let is_near = one.endpoint == other.endpoint;
-        one.sources.iter().any(|one| other.sources.iter().any(|other| self.are_related(*one, *other, is_near)))
+        one.sources.iter().any(|one| other.sources.iter().any(|other| self.are_related(*one, *other)))
     }
 
     fn regrouping(&self, source: u32) -> Regrouping {
         let is_split = self.scope == MergeScope::Member && self.relations.group_of(source).is_none();
         match self.relations.need(source) {
-            _ if self.scope == MergeScope::Replica => Regrouping::Never,
             OrderNeed::Ties | OrderNeed::Arrival if is_split => Regrouping::ByUnit,
             OrderNeed::Arrival => Regrouping::Never,
             _ => Regrouping::ByClass { tolerance: self.tolerance, keeps_ties: self.keeps_ties },
@@ -177,9 +172,8 @@ impl MergedSources {
             let others =
                 (0..sources.len()).filter(|of| sources[*of].can_merge() && (*of != index || source.has_partitions()));
             let meets = |route: &&SourceRoute| {
-                let meets = |of: usize| {
-                    routes[of].iter().any(|other| merged.rules.are_related(route.source, other.source, of == index))
-                };
+                let meets =
+                    |of: usize| routes[of].iter().any(|other| merged.rules.are_related(route.source, other.source));
                 source.can_merge() && others.clone().any(meets)
             };
             let related: Vec<u32> = routes[index].iter().filter(meets).map(|route| route.source).collect();
@@ -278,7 +272,6 @@ impl MergedSources {
                     None => self.poll_session(&mut endpoint, routed, context),
                 }
                 routed.skipped_last_batch = false;
-                routed.note_handover();
             }
             OpenSource::Text(text) => {
                 let times = RecordTimes { times: text.offer(context.wall), timing: None };
@@ -314,13 +307,12 @@ impl MergedSources {
 
     fn poll_session(&mut self, endpoint: &mut MergedEndpoint, routed: &RoutedMessages, context: &PollContext<'_>) {
         let mut state = match (routed.source.state(), routed.source.backlog()) {
-            _ if routed.is_at_marker => UnitState::Ended,
             (ConnectionState::Connected, Backlog::Unread) => UnitState::Backlog,
             (_, Backlog::Unread) => UnitState::Disconnected { is_overdue: context.is_overdue },
             (_, Backlog::Read | Backlog::Unknown) => UnitState::CaughtUp,
         };
         let mut times = RecordTimes::default();
-        if endpoint.messages.is_empty() && !routed.is_at_marker {
+        if endpoint.messages.is_empty() {
             let messages = routed.source.receive(context.rows);
             if messages.len() == context.rows {
                 state = state.min(UnitState::Backlog);
@@ -460,11 +452,9 @@ impl MergedSources {
     }
 
     fn note_released(&mut self, run: &Run) {
-        if self.rules.scope != MergeScope::Replica {
-            for source in &self.merge.classes[run.class].sources {
-                if let Some(announced) = &mut self.announced[*source as usize] {
-                    *announced = run.highest.min(run.bounds.limit.unwrap_or(FOREVER)).max(*announced);
-                }
+        for source in &self.merge.classes[run.class].sources {
+            if let Some(announced) = &mut self.announced[*source as usize] {
+                *announced = run.highest.min(run.bounds.limit.unwrap_or(FOREVER)).max(*announced);
             }
         }
         for pick in &run.picks {
@@ -487,12 +477,8 @@ impl MergedSources {
     fn take(&mut self, run: Run, source: &mut OpenSource) -> Vec<ChunkBody> {
         let span = self.span(&run);
         self.note_released(&run);
-        let Run { class, picks, mut bounds, .. } = run;
+        let Run { class, picks, bounds, .. } = run;
         let class = &self.merge.classes[class];
-        if self.rules.scope == MergeScope::Replica {
-            // A replica may drop the messages that advanced the clock.
-            bounds.follows = None;
-        }
         match (source, &mut self.endpoints[class.endpoint]) {
             (OpenSource::Messages(routed), Some(endpoint)) => {
                 let records = picks
@@ -517,7 +503,7 @@ impl MergedSources {
             for &SourceRoute { source, .. } in endpoint.iter().flat_map(|endpoint| &endpoint.routes) {
                 let own = &progress[source as usize];
                 let state = Some(own.state).filter(|state| open.has_partitions() || state.is_behind());
-                all.push(MergedProgress { source, state: open.state_at_marker().or(state), front: own.front });
+                all.push(MergedProgress { source, state, front: own.front });
             }
         }
         all

@@ -19,7 +19,6 @@ mod position;
 mod rotation;
 mod tracked_file;
 
-pub use crate::wiring::markers::SessionMarkers;
 pub use envelope::MessageEnvelope;
 pub use interleave::{BatchSpan, interleave};
 pub use merged::{MergeScope, MergedProgress, MergedSources, PollContext};
@@ -29,17 +28,16 @@ pub use open_text::{OpenText, TextRecords, TextStart};
 pub use polled_table::{PolledTable, RefreshPart};
 pub use position::{SourcePosition, TextEvidence};
 
-use crate::order::{ClockBounds, UnitState};
+use crate::order::ClockBounds;
 use crate::support::clock::Clock;
-use crate::wiring::markers::MessageUse;
 use crate::wiring::{SourceEndpoint, SourceRoute};
 use file_text::FileText;
-use rarog_connectors::client_identity::PayloadFilter;
 use rarog_connectors::connector::{Incident, MessageSource, OpenConnectorSource, SourceHooks};
 use rarog_connectors::error::OpenError;
 use rarog_connectors::message::Message;
 use rarog_dataflow::batch::MixedSources;
 use rarog_dataflow::decode::{Decoder, TextChunk, TextSyntax, TopicReading, TopicReadings};
+use rarog_plan::topic::MARKER_TOPICS;
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -88,8 +86,6 @@ pub enum ChunkBody {
         /// See [`Chunk::retries`](rarog_dataflow::batch::Chunk::retries).
         retries: Vec<String>,
         source: u32,
-        /// Whether all replicas receive them, so that each keeps only its own records.
-        is_routed: bool,
         /// Called with the chunk's number before the chunk is yielded.
         cut: Box<dyn FnOnce(u64) + Send>,
     },
@@ -164,7 +160,7 @@ impl OpenSource {
         decoder: &Arc<Decoder>,
     ) -> Result<OpenSource, OpenError> {
         let readings = decoder.readings();
-        let SourceEndpoint { mut setup, routes, payloads, markers, files, .. } = end;
+        let SourceEndpoint { mut setup, routes, files, .. } = end;
         let what = setup.describe();
         let mut single_file = None;
         if let Some(set) = setup.files()
@@ -185,7 +181,7 @@ impl OpenSource {
         let source_index = routes.first().map_or(0, |route| route.source);
         Ok(match source {
             OpenConnectorSource::Messages(source) => {
-                OpenSource::Messages(Box::new(RoutedMessages::new(source, routes, payloads, markers, readings.clone())))
+                OpenSource::Messages(Box::new(RoutedMessages::new(source, routes, readings.clone())))
             }
             OpenConnectorSource::Polled(polled) => {
                 let route = &routes[0];
@@ -268,21 +264,6 @@ impl OpenSource {
         }
     }
 
-    /// Returns whether all further input belongs to other replicas.
-    pub fn is_at_marker(&self) -> bool {
-        match self {
-            OpenSource::Messages(messages) => messages.is_at_marker,
-            // The successor fetches the whole table again.
-            OpenSource::Polled(_) => true,
-            OpenSource::Text(_) => false,
-        }
-    }
-
-    /// A session at its end marker holds back no records, but it does hold the watermark for the next run.
-    pub fn state_at_marker(&self) -> Option<UnitState> {
-        matches!(self, OpenSource::Messages(routed) if routed.is_at_marker).then_some(UnitState::CaughtUp)
-    }
-
     /// Returns the plan's sources that receive its records.
     pub fn sources(&self) -> Vec<u32> {
         match self {
@@ -319,10 +300,6 @@ pub struct RoutedMessages {
     known: [HashMap<Arc<str>, TopicRoute>; 2],
     /// The number of messages from stale subscriptions, which only an earlier run of this pipeline had.
     leftovers: u64,
-    /// Selects this replica's messages. The other replicas receive their own copies from the broker.
-    payloads: Option<PayloadFilter>,
-    markers: SessionMarkers,
-    is_at_marker: bool,
     /// Whether the last batch was skipped entirely. If so, more input may be buffered without a wake-up.
     skipped_last_batch: bool,
     /// Whether a chunk may have several sources.
@@ -334,8 +311,6 @@ pub struct RoutedMessages {
 struct TopicRoute {
     sources: Arc<[u32]>,
     reading: Arc<TopicReading>,
-    /// Whether the topic's messages belong to this replica, or `None` if that depends on the payload.
-    is_own: Option<bool>,
     /// Whether its messages can share a chunk with those of other sources.
     can_mix: bool,
 }
@@ -378,8 +353,6 @@ impl RoutedMessages {
     pub(crate) fn new(
         source: Arc<dyn MessageSource>,
         routes: Vec<SourceRoute>,
-        payloads: Option<PayloadFilter>,
-        markers: SessionMarkers,
         readings: Arc<TopicReadings>,
     ) -> RoutedMessages {
         RoutedMessages {
@@ -388,53 +361,27 @@ impl RoutedMessages {
             readings,
             known: Default::default(),
             leftovers: 0,
-            payloads,
-            markers,
-            is_at_marker: false,
             skipped_last_batch: false,
             mixes: false,
         }
     }
 
     fn take(&mut self, rows: usize) -> Vec<ChunkBody> {
-        if self.is_at_marker {
-            return Vec::new();
-        }
         let messages = self.source.receive(rows);
-        if messages.is_empty() {
-            self.note_handover();
-        }
         self.route(messages, &ClockBounds::default(), None)
-    }
-
-    fn note_handover(&mut self) {
-        self.is_at_marker |= self.markers.ends_at.is_some() && self.source.is_handed_over();
     }
 
     /// Gathers messages into chunks, and acknowledges those that are not for this pipeline.
     fn route(&mut self, messages: Vec<Message>, bounds: &ClockBounds, span: Option<BatchSpan>) -> Vec<ChunkBody> {
         self.skipped_last_batch = false;
-        if self.is_at_marker {
-            return Vec::new();
-        }
         let has_messages = !messages.is_empty();
         let mut gathered: Vec<MessageChunk> = Vec::new();
         let mut last: Option<(Arc<str>, bool, TopicRoute)> = None;
         for message in messages {
-            match self.markers.pass(&message.topic) {
-                MessageUse::Taken => {}
-                MessageUse::Skipped => {
-                    self.source.acknowledge(&mut std::iter::once(message.receipt));
-                    continue;
-                }
-                MessageUse::Marker => {
-                    gathered.push(self.marker(message));
-                    continue;
-                }
-                MessageUse::End => {
-                    self.is_at_marker = true;
-                    break;
-                }
+            // A wildcard filter also matches the markers of sinks and handovers.
+            if message.topic.starts_with(MARKER_TOPICS) {
+                self.source.acknowledge(&mut std::iter::once(message.receipt));
+                continue;
             }
             last.take_if(|(topic, is_snapshot, _)| {
                 !Arc::ptr_eq(topic, &message.topic) || *is_snapshot != message.is_snapshot
@@ -444,11 +391,6 @@ impl RoutedMessages {
             });
             if known.sources.is_empty() {
                 self.leftovers += 1;
-                self.source.acknowledge(&mut std::iter::once(message.receipt));
-                continue;
-            }
-            let is_own = |payloads: &PayloadFilter| known.is_own.unwrap_or_else(|| payloads.takes(&message.payload));
-            if !self.payloads.as_ref().is_none_or(is_own) {
                 self.source.acknowledge(&mut std::iter::once(message.receipt));
                 continue;
             }
@@ -473,16 +415,8 @@ impl RoutedMessages {
                 }
             }
         }
-        self.skipped_last_batch = has_messages && gathered.is_empty() && !self.is_at_marker;
+        self.skipped_last_batch = has_messages && gathered.is_empty();
         gathered.into_iter().map(|chunk| chunk.body(bounds.clone(), span)).collect()
-    }
-
-    /// Returns a chunk that holds only a marker, which is acknowledged like the messages after it.
-    fn marker(&self, message: Message) -> MessageChunk {
-        let sources = self.routes.first().map(|route| route.source).into_iter().collect();
-        let mut chunk = MessageChunk { sources, ..MessageChunk::default() };
-        chunk.push(message, Arc::new(TopicReading::of_nothing()));
-        chunk
     }
 
     fn cached_route(&mut self, topic: &Arc<str>, is_snapshot: bool) -> TopicRoute {
@@ -494,13 +428,9 @@ impl RoutedMessages {
         sources.dedup();
         let subscriptions: Vec<u32> = routes().flat_map(|route| route.subscriptions.iter().copied()).collect();
         let reading = self.readings.of_messages(&subscriptions, topic, is_snapshot);
-        let key = |field: &str| self.readings.topic_field(&subscriptions, topic, field);
-        let is_for_all = reading.is_stateful() || routes().any(|route| !route.tables.is_empty());
-        let is_own =
-            if is_for_all { Some(true) } else { self.payloads.as_ref().and_then(|payloads| payloads.takes_topic(key)) };
         // Whether rows have waited, or belong to the initial load, is a property of their chunk.
         let can_mix = self.mixes && !is_snapshot && sources.len() == 1 && routes().all(|route| route.tables.is_empty());
-        let route = TopicRoute { sources: sources.into(), reading: Arc::new(reading), is_own, can_mix };
+        let route = TopicRoute { sources: sources.into(), reading: Arc::new(reading), can_mix };
         let known = &mut self.known[usize::from(is_snapshot)];
         if known.len() >= TOPIC_CACHE_SIZE {
             known.clear();

@@ -8,7 +8,6 @@ pub mod ends;
 pub(crate) mod file_share;
 pub mod filled_in;
 pub mod first_names;
-pub mod markers;
 pub mod relations;
 pub mod schemas;
 pub mod tables;
@@ -18,8 +17,7 @@ use crate::support::secrets::Secrets;
 use crate::support::settings::{self, Constants};
 use file_share::FileShare;
 use filled_in::{resolve_secrets, warn_of_misspelt_variables};
-use markers::SessionMarkers;
-use rarog_connectors::client_identity::{ClientIdentity, MarkerTopics, PayloadFilter, ReplicaShare};
+use rarog_connectors::client_identity::ClientIdentity;
 use rarog_connectors::connector::{
     ConnectorKind, Destination, PlannedSink, PlannedSource, SinkSetup, SourceSetup, Warnings,
 };
@@ -57,9 +55,6 @@ pub struct SourceEndpoint {
     pub setup: Box<dyn SourceSetup>,
     /// Maps its records to the plan's sources; never empty.
     pub routes: Vec<SourceRoute>,
-    /// Selects this replica's messages, if replicas divide them by key.
-    pub payloads: Option<PayloadFilter>,
-    pub markers: SessionMarkers,
     /// The files to read, if several workers divide a glob.
     pub(crate) files: Option<FileShare>,
 }
@@ -166,7 +161,7 @@ pub fn wire(client: &ClientIdentity, secrets: &Secrets, plan: &Plan) -> Result<W
     let opened = resolve_secrets(secrets, plan).map_err(redact)?;
     warn_of_misspelt_variables(plan, &mut warnings);
     let planned = planned_sources(client, &opened, &mut warnings).map_err(redact)?;
-    let mut sources = numbered(client, planned, &opened);
+    let mut sources = numbered(planned, &opened);
     let is_live = |of: &u32| plan.subscriptions[*of as usize].history_of.is_none();
     let is_shared = |route: &SourceRoute| route.is_history && route.subscriptions.iter().any(is_live);
     if let Some(end) = sources.iter().find(|end| end.routes.iter().any(is_shared)) {
@@ -317,16 +312,12 @@ fn by_kind<'p>(plan: &Plan, uses: impl Iterator<Item = ConnectorUse<'p>>) -> Res
 }
 
 /// Numbers the routes in order of first use.
-fn numbered(client: &ClientIdentity, planned: Vec<PlannedConnection>, plan: &Plan) -> Vec<SourceEndpoint> {
+fn numbered(planned: Vec<PlannedConnection>, plan: &Plan) -> Vec<SourceEndpoint> {
     let first = |subscriptions: &[usize]| subscriptions.iter().min().copied();
     let mut order: Vec<Option<usize>> =
         planned.iter().flat_map(|(_, source)| &source.routes).map(|route| first(&route.subscriptions)).collect();
     order.sort_unstable();
     let mut ties = vec![0; order.len()];
-    let payloads = match &client.share {
-        Some(ReplicaShare::Payloads(payloads)) => Some(payloads.clone()),
-        Some(ReplicaShare::Group(_)) | None => None,
-    };
     let mut end = |(kind, PlannedSource { connector, setup, routes }): PlannedConnection| {
         let has_snapshot = setup.session().is_some() || setup.partitions_name().is_some();
         let route = |route: rarog_connectors::connector::Route| {
@@ -351,12 +342,8 @@ fn numbered(client: &ClientIdentity, planned: Vec<PlannedConnection>, plan: &Pla
             }
         };
         let routes = routes.into_iter().map(route).collect();
-        let payloads = payloads.clone().filter(|_| setup.is_divisible());
         let name = EndpointName { connector, kind, is_source: true };
-        let MarkerTopics { starts_after: begins_behind, ends_at, stands_by, .. } = client.markers.clone();
-        // A starting pipeline learns from its checkpoint whether the marker has arrived.
-        let markers = SessionMarkers { starts_after: begins_behind.filter(|_| stands_by), ends_at, stands_by };
-        SourceEndpoint { name, setup, routes, payloads, markers, files: None }
+        SourceEndpoint { name, setup, routes, files: None }
     };
     planned.into_iter().map(&mut end).collect()
 }

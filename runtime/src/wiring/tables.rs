@@ -1,7 +1,7 @@
 //! Plans the endpoints of tables and `.enrich`.
 
 use super::relations::InputRelations;
-use super::{EndpointName, PlannedConnection, Wiring};
+use super::{EndpointName, PlannedConnection};
 use crate::support::error::WiringError;
 use crate::support::settings;
 use rarog_connectors::connector::{PlannedSource, Route};
@@ -110,22 +110,4 @@ pub fn request_endpoint(plan: &Plan, node: NodeId) -> Option<Result<RequestEndpo
             EndpointName { connector: settings.connector.clone(), kind: kind.declaration().name, is_source: false };
         Ok(RequestEndpoint { name, node, setup: kind.requests(&settings)? })
     }))
-}
-
-impl Wiring {
-    /// Explains why the tables prevent running several replicas, with a remedy, if they do.
-    pub fn why_tables_need_one_replica(&self) -> Option<String> {
-        let mut of_ends = self.sources.iter().flat_map(|end| end.routes.iter().map(move |route| (end, route)));
-        let shared = of_ends.find_map(|(end, route)| {
-            let table = route.tables.first()?;
-            let mut of_streams = end.routes.iter().filter(|other| !other.is_for_tables());
-            of_streams.any(|other| end.setup.overlaps(&route.filter, &other.filter)).then_some(&table.name)
-        });
-        let why = |table| {
-            format!(
-                "each replica gets all messages of table {table}, and a stream reads these, too; use separate topics for the table"
-            )
-        };
-        self.plan.single_replica_reason().or_else(|| shared.map(why))
-    }
 }

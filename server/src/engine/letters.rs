@@ -23,13 +23,8 @@ impl DeadLetterAccess for LiveEngine {
         folders.map_or(Ok(0), |folders| folders.of(pipeline).clear(selection))
     }
 
-    fn replay(
-        &self,
-        pipeline: &PipelineKey,
-        letters: Vec<Letter>,
-        is_routed: bool,
-    ) -> Pending<'static, Result<u64, Refused>> {
+    fn replay(&self, pipeline: &PipelineKey, letters: Vec<Letter>) -> Pending<'static, Result<u64, Refused>> {
         let supervisor = self.0.supervisor(pipeline).ok_or_else(|| Refused::Unknown(pipeline.clone()));
-        inject::count_new_dead_letters(supervisor.and_then(|supervisor| supervisor.replay(letters, is_routed)))
+        inject::count_new_dead_letters(supervisor.and_then(|supervisor| supervisor.replay(letters)))
     }
 }

@@ -47,7 +47,7 @@ use rarog_api::types::ConnectorTest;
 use rarog_api::wire::{InstallOrder, WorkerMetrics};
 use rarog_connectors::access::AccessPolicy;
 use rarog_control::agent::engine::{
-    Assignment, Engine, EngineEvent, InjectedRecord, InjectionOutcome, RedistributedContent, Refused, StopMode,
+    Assignment, Engine, EngineEvent, InjectedRecord, InjectionOutcome, MergedState, Refused, StopMode,
 };
 use rarog_control::agent::newest_epochs::NewestEpochs;
 use rarog_control::agent::peer_links::PeerLinks;
@@ -312,16 +312,15 @@ impl Engine for LiveEngine {
         })
     }
 
-    fn redistribute(
+    fn merge(
         &self,
         order: Arc<InstallOrder>,
         states: BTreeMap<u16, CheckpointContent>,
-    ) -> Pending<'static, Result<Option<RedistributedContent>, Refused>> {
-        let shared = self.0.clone();
+    ) -> Pending<'static, Result<Option<MergedState>, Refused>> {
         Box::pin(async move {
-            let divided = tokio::task::spawn_blocking(move || open::redistribute(&shared, &order, states)).await;
-            let broken = |_| Err("internal error while redistributing it".into());
-            divided.unwrap_or_else(broken).map_err(Refused::Cannot)
+            let merged = tokio::task::spawn_blocking(move || open::merge(&order, states)).await;
+            let broken = |_| Err("internal error while merging it".into());
+            merged.unwrap_or_else(broken).map_err(Refused::Cannot)
         })
     }
 

@@ -8,28 +8,26 @@ use super::memory::MemoryUse;
 use super::order::{self, ConnectingMember};
 use super::ownership_permit::OwnershipPermit;
 use super::parts::ClusterParts;
-use super::states::check_fits;
 use super::supervisor::PipelineSupervisor;
 use crate::inspection::logs::ResultLog;
 use crate::inspection::tap::Tap;
 use crate::inspection::warnings::RecentFaults;
-use crate::replica;
 use parking_lot::Mutex;
 use rarog_api::coordinator_rpc::OwnershipCheck;
 use rarog_api::types::{HotKey, PipelineSpread, WorkerLoad};
-use rarog_api::wire::InstallOrder;
+use rarog_api::wire::{InstallOrder, ReplicaMerge};
 use rarog_connectors::connector::ConnectionState;
 use rarog_connectors::message::ResumeState;
-use rarog_control::agent::engine::{Assignment, EngineEvent, RedistributedContent};
+use rarog_control::agent::engine::{Assignment, EngineEvent, MergedState};
 use rarog_control::agent::peer_links::PeerLinks;
 use rarog_copies::{CheckpointContent, PreparedPlacement, SegmentId};
 use rarog_dataflow::rt::{PipelineJob, run_wide};
 use rarog_dataflow::run::RunError;
-use rarog_lang::plan::ReplicaDivision;
 use rarog_model::ids::WorkerId;
 use rarog_model::redaction::without_url_secrets;
-use rarog_runtime::checkpoint::{RedistributedState, SharedContent, copy_with_parts, spilled_bytes};
+use rarog_runtime::checkpoint::SharedContent;
 use rarog_runtime::intake::ticker;
+use rarog_runtime::migrate::replicas::{MergedContent, merge_contents};
 use rarog_runtime::output::dead_letters::{DeadFile, DeadLetterLog};
 use rarog_runtime::output::delivery::causes::has_timer;
 use rarog_runtime::output::delivery::output_id::ProducerIdentity;
@@ -56,10 +54,6 @@ pub struct OpenPipeline {
     pub run: PipelineRun,
     /// Publishes the outputs to subscribers.
     pub tap: Arc<Tap>,
-    /// Whether it is on standby, waiting for its predecessor replicas.
-    pub stands_by: bool,
-    /// Whether it stops at a marker so that new replicas can take over.
-    pub ends_at_marker: bool,
     /// Whether it drains sessions whose topics move to others.
     pub(super) drains_sessions: bool,
     /// See [`order::confirmed_clients`]; `None` once they are reported.
@@ -164,10 +158,6 @@ pub(super) fn open(
     let confirmed = Mutex::new(order::confirmed_clients(order, &wiring, &secrets));
     order::record_names(order, &shared.settings);
     let drains_sessions = !order.is_paused && wiring.sources.iter().any(|end| end.setup.is_retiring());
-    if order.stands_by() {
-        // A standby replica emits nothing.
-        wiring.sinks.clear();
-    }
     let letters = shared.settings.dead_letters.as_ref().map(|folders| folders.of(order.id).begin());
     let dead = match &letters {
         Some(lease) => DeadFile::default().with_store(lease.0.clone()).with_log(DeadLetterLog::Nothing),
@@ -253,11 +243,6 @@ fn connecting_wiring(
     Ok(wiring)
 }
 
-/// Replicas rescale, and `state = "memory"` moves, with all state in memory.
-pub(super) fn can_spill(order: &InstallOrder) -> bool {
-    !order.is_in_memory && order.replicas == 1
-}
-
 /// Opens the connections and starts the dataflow.
 fn start(
     shared: &EngineShared,
@@ -268,18 +253,15 @@ fn start(
     tap: Arc<Tap>,
 ) -> Result<OpenPipeline, MemberError> {
     let PipelineParts { member, wiring, beginning } = parts;
-    let stands_by = order.stands_by();
     let options = PipelineOptions {
         identity: Some(ProducerIdentity::new(&order.id.to_string(), order.incarnation)),
         notice: Some(supervisor.notice_hook()),
-        stands_by,
         is_paused: order.is_paused,
-        partition: replica::partition(order),
         member,
-        // A standby has no sinks.
-        wants_members: order.parallelism.is_distributed() && !stands_by,
+        wants_members: order.parallelism.is_distributed(),
         retention: shared.retention.clone(),
-        spill: shared.settings.spill.clone().filter(|_| can_spill(order)),
+        // With `state = "memory"`, it moves with all state in memory.
+        spill: if order.is_in_memory { None } else { shared.settings.spill.clone() },
         ..PipelineOptions::default()
     };
     let (pipeline, job) =
@@ -289,12 +271,7 @@ fn start(
     let open = launch(shared, pipeline, job, order.parallelism.threads, tap).map_err(failed)?;
     let notice = supervisor.notice_hook();
     open.run.on_end(move || notice());
-    Ok(OpenPipeline {
-        order: Some(order.clone()),
-        stands_by,
-        ends_at_marker: order.ends_at.is_some() && !stands_by,
-        ..open
-    })
+    Ok(OpenPipeline { order: Some(order.clone()), ..open })
 }
 
 /// Starts the dataflow of an open pipeline.
@@ -317,8 +294,6 @@ pub(super) fn launch(
         pipeline,
         run,
         tap,
-        stands_by: false,
-        ends_at_marker: false,
         drains_sessions: false,
         confirmed: Mutex::default(),
         arrivals: Mutex::default(),
@@ -374,46 +349,27 @@ pub(super) fn prepare(
     Ok(Some(PreparedPlacement { order, segments, state: Arc::new(prepared) }))
 }
 
-/// Extracts this replica's share from its predecessors' states.
-pub(super) fn redistribute(
-    shared: &EngineShared,
+/// See [`Engine::merge`](rarog_control::agent::engine::Engine::merge).
+pub(super) fn merge(
     order: &InstallOrder,
     states: BTreeMap<u16, CheckpointContent>,
-) -> Result<Option<RedistributedContent>, String> {
-    let wiring = wiring(shared, order, &shared.settings.secrets(), None)?;
-    let takeover = order.takes_over.as_ref();
-    let mut states: BTreeMap<usize, SharedContent> =
-        states.into_iter().map(|(replica, state)| (replica.into(), shared_content(state))).collect();
-    let mut of_parts = 0;
-    for before in takeover.and_then(|takeover| takeover.states.as_ref()).into_iter().flatten() {
-        if let Some(state) = states.get_mut(&before.pipeline.replica.into()).filter(|state| state.parts.is_some()) {
-            let parts = ClusterParts::new(shared.peers.get(), &before.pipeline);
-            *state = copy_with_parts(state, &parts).map_err(|error| error.to_string())?;
-            of_parts += state.spilled.as_ref().map_or(0, |spilled| spilled.bytes);
-        }
-    }
-    check_fits(shared, of_parts + states.values().map(spilled_bytes).sum::<u64>())?;
-    let marker = takeover.map(|takeover| &*takeover.marker).unwrap_or_default();
-    let field_before = takeover.and_then(|takeover| takeover.partition_key.as_deref());
-    let division = ReplicaDivision { replicas: order.replicas.into(), field: order.partition_key.as_deref() };
-    let replica = order.pipeline.replica.into();
-    let redistributed = resume::redistribute(states, &wiring, replica, division, field_before, marker)
-        .map_err(|error| error.to_string())?;
-    Ok(redistributed.map(|RedistributedState { chunk, content, note }| RedistributedContent {
+) -> Result<Option<MergedState>, String> {
+    let Some(ReplicaMerge { replicas, partition_key, .. }) = &order.merge else { return Ok(None) };
+    let states = states.into_iter().map(|(replica, state)| (replica, shared_content(state))).collect();
+    let merged = merge_contents(states, *replicas, &Arc::new(order::plan(order)?), partition_key);
+    Ok(merged.map_err(|error| error.to_string())?.map(|MergedContent { chunk, content, gap, warnings }| MergedState {
         chunk,
         content: stored_content(content),
-        note,
+        gap,
+        warnings,
     }))
 }
 
 /// Checks that the input can be partitioned among the order's replicas.
 fn check_divisible(order: &InstallOrder, wiring: &Wiring) -> Result<(), String> {
-    if let Some(reason) = wiring.why_tables_need_one_replica().filter(|_| order.replicas > 1) {
-        return Err(reason);
-    }
     match wiring.sources.iter().find(|end| !end.setup.is_divisible()) {
         Some(end) if order.replicas > 1 => Err(format!(
-            "connector {}: input from {} cannot be divided among replicas; use one replica, or read from mqtt, kafka or nats",
+            "connector {}: input from {} cannot be divided among replicas; use workers instead",
             end.name.connector, end.name.kind
         )),
         _ => Ok(()),

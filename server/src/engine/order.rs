@@ -4,7 +4,7 @@
 //! ones.
 
 use super::EngineSettings;
-use crate::{connector_kinds, replica};
+use crate::connector_kinds;
 use rarog_api::wire::InstallOrder;
 use rarog_connectors::client_id::ConnectionEnd;
 use rarog_connectors::client_identity::ClientIdentity;
@@ -16,6 +16,7 @@ use rarog_lang::edit::{Endpoint, servers};
 use rarog_lang::plan::{Connector, Plan};
 use rarog_lang::value::text::to_text;
 use rarog_lang::variables::escaped;
+use rarog_model::ids::PipelineKey;
 use rarog_model::names;
 use rarog_model::spec::ConnectorSpec;
 use rarog_model::state::ClientSession;
@@ -29,6 +30,9 @@ use std::time::Duration;
 
 /// How long brokers keep the sessions of a pipeline that is not running.
 pub const SESSION_EXPIRY: Duration = Duration::from_hours(7 * 24);
+
+const KEYED_REPLICA: &str = "this worker runs no keyed replicas; upgrade all coordinators, which then merge them into one \
+    pipeline";
 
 /// A sentinel filter that marks a recorded session as not yet confirmed by the broker.
 const UNCONFIRMED: &str = "";
@@ -152,11 +156,17 @@ fn client_identity(order: &InstallOrder, secrets: &Secrets, connecting: Option<C
         subscribed: subscribed.filter(|(_, filters)| !filters.is_empty()).collect(),
         unconfirmed: unconfirmed.map(|(client, _)| client.clone()).collect(),
         filter_folder: None,
-        share: replica::share(order),
-        markers: replica::markers(order),
+        share_group: share_group(order),
         is_observer: false,
         splits_input: order.parallelism.is_distributed(),
     }
+}
+
+/// Returns the name of the shared subscription through which the broker divides the messages among replicas.
+fn share_group(order: &InstallOrder) -> Option<String> {
+    let PipelineKey { group, name, incarnation, .. } = &order.pipeline;
+    // A share name cannot contain topic separators or wildcards.
+    (order.replicas > 1).then(|| format!("rarog-{group}-{name}-{incarnation}").replace(['/', '+', '#'], "-"))
 }
 
 /// Expands a session's recorded topic filters. Filters whose variables no longer exist are skipped and stay at the
@@ -174,6 +184,9 @@ pub type Clients = BTreeMap<String, ClientSession>;
 
 /// Returns the sessions to record before a pipeline connects.
 pub fn clients(order: &InstallOrder, settings: &EngineSettings) -> Result<Clients, Refused> {
+    if order.is_for_keyed_replica() {
+        return Err(Refused::Cannot(KEYED_REPLICA.into()));
+    }
     let plan = plan(order).map_err(Refused::Cannot)?;
     let secrets = settings.secrets();
     let wiring = wiring(order, &plan, settings, &secrets, None)?;

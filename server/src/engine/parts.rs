@@ -44,8 +44,6 @@ pub(super) struct MemberParts {
     _watch: Arc<CopyWatch>,
     part: PipelineKey,
     epoch: EpochNumber,
-    /// Whether all workers read parts.
-    is_enabled: bool,
     /// This worker and its neighbors.
     workers: Vec<WorkerId>,
     /// Why a part could not be read.
@@ -64,7 +62,6 @@ impl MemberParts {
             _watch: peers.checkpoints.watch(&part),
             part,
             epoch: order.epoch,
-            is_enabled: order.replicas == 1,
             read_error: OnceLock::new(),
             workers: members.iter().cycle().skip(member).take(1 + NEIGHBORS).cloned().collect(),
         })
@@ -79,7 +76,7 @@ impl PartSource for MemberParts {
 
 impl PartStorage for MemberParts {
     fn epoch(&self) -> Option<u64> {
-        self.is_enabled.then_some(self.epoch)
+        Some(self.epoch)
     }
 
     fn spawn(&self, task: StorageTask) -> Result<(), StorageError> {

@@ -13,13 +13,14 @@ use rarog_control::agent::Agent;
 use rarog_control::agent::engine::Refused;
 use rarog_control::worker::{PipelineStates, RestoreOptions, RestoreOutcome, RestoredOperators, UploadedSegments};
 use rarog_copies::CheckpointContent;
+use rarog_dataflow::manifest::StatefulProgram;
 use rarog_dataflow::state::spill::SegmentSpool;
 use rarog_model::ids::PipelineKey;
 use rarog_model::state::Phase;
-use rarog_runtime::checkpoint::backup::{self, Backup, BackupShare, RestoreTarget};
-use rarog_runtime::checkpoint::{KeyRouting, ReplicaLayout, SharedContent, StateFit, copy_with_parts, self_contained};
+use rarog_runtime::checkpoint::{SharedContent, StateFit, copy_with_parts, self_contained};
+use rarog_runtime::migrate::replicas::Backup;
 use rarog_runtime::pipeline::LivePipeline;
-use rarog_runtime::pipeline::restore::{LostState, PendingBackup, RestoredReplica, prepare_restore};
+use rarog_runtime::pipeline::restore::{PendingBackup, RestoreTarget, prepare_restore};
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 use tokio::task::spawn_blocking;
@@ -34,8 +35,6 @@ const START_WAIT: Duration = Duration::from_secs(1);
 const COPIES_IN_MEMORY: u64 = 3;
 
 const NOT_STARTED: &str = "it has not started yet";
-const RESCALING: &str =
-    "it is being rescaled; wait until that has finished, or go back to the previous number of replicas";
 
 /// The states of all pipelines on a worker.
 pub struct WorkerStates {
@@ -119,15 +118,15 @@ pub(super) fn spare_bytes(engine: &EngineShared) -> u64 {
 }
 
 /// Checks that there is enough memory to read this much spilled state into it.
-pub(super) fn check_fits(engine: &EngineShared, spilled_bytes: u64) -> Result<(), String> {
+fn check_fits(engine: &EngineShared, spilled_bytes: u64) -> Result<(), String> {
     let needed = spilled_bytes * COPIES_IN_MEMORY;
     let free = spare_bytes(engine);
     if needed <= free {
         return Ok(());
     }
     Err(format!(
-        "reading its spilled state into memory needs {} MiB, and its worker has {} MiB to spare; use `workers` instead \
-         of replicas, take backups with rarog 0.4.0 or later, or raise --max-memory",
+        "reading its spilled state into memory needs {} MiB, and its worker has {} MiB to spare; raise \
+          --max-memory",
         needed >> 20,
         free >> 20
     ))
@@ -140,18 +139,14 @@ async fn export(
     has_segments: bool,
 ) -> Result<SharedContent, String> {
     let Recipient::Running(supervisor) = pipeline else { return Err("it is waiting for its state".into()) };
-    if order.stands_by() {
-        return Err(RESCALING.into());
+    if order.replicas > 1 {
+        return Err("replicas have no state".into());
     }
     let mut copy = without_delivered(snapshot(&engine, &supervisor).await?, &supervisor).await?;
-    let layout = (order.replicas > 1).then(|| layout(order));
     blocking(move || {
         if !has_segments {
             check_fits(&engine, copy.spilled.as_ref().map_or(0, |spilled| spilled.bytes))?;
             copy = self_contained(copy).map_err(|error| error.to_string())?.into();
-        }
-        if let Some(layout) = layout {
-            copy.rest = backup::label(copy.rest, &layout).map_err(|error| error.to_string())?;
         }
         Ok(copy)
     })
@@ -214,9 +209,6 @@ async fn restore(
     backup: CheckpointContent,
     options: RestoreOptions,
 ) -> Result<RestoreOutcome, String> {
-    if order.stands_by() || order.ends_at.is_some() {
-        return Err(RESCALING.into());
-    }
     let of_task = (engine.clone(), order.clone());
     let running = match &recipient {
         Recipient::Running(supervisor) => Some(supervisor.pipeline().ok_or(NOT_STARTED)?),
@@ -226,7 +218,9 @@ async fn restore(
         blocking(move || prepare(&of_task.0, &of_task.1, running.as_deref(), shared_content(backup), options)).await;
     let (state, outcome) =
         prepared.map_err(|reason| format!("this checkpoint cannot be used, and nothing has changed: {reason}"))?;
-    let Some(state) = state.filter(|_| !options.dry_run) else { return Ok(outcome) };
+    if options.dry_run {
+        return Ok(outcome);
+    }
     match recipient {
         Recipient::Running(supervisor) => {
             supervisor.restore(state).await.map_err(|_| "it has stopped in the meantime")??
@@ -240,55 +234,37 @@ async fn restore(
     Ok(RestoreOutcome { restored: true, ..outcome })
 }
 
-/// Verifies a backup, and builds the state that the replica of an order gets from it, if any.
+/// Verifies a backup, and builds the state that the pipeline of an order gets from it.
 fn prepare(
     engine: &EngineShared,
     order: &InstallOrder,
     running: Option<&LivePipeline>,
     file: SharedContent,
-    RestoreOptions { force, all_replicas, .. }: RestoreOptions,
-) -> Result<(Option<SharedContent>, RestoreOutcome), String> {
+    RestoreOptions { force, .. }: RestoreOptions,
+) -> Result<(SharedContent, RestoreOutcome), String> {
     let mut wiring = open::wiring(engine, order, &engine.settings.secrets(), None)?;
     for end in wiring.sinks.iter_mut().filter(|_| !order.is_in_memory) {
         end.setup.set_checkpointed();
     }
-    let layout = &layout(order);
-    let sources = &wiring.position_names();
-    let backup = Backup::read(&file.rest, file.spilled.as_ref());
+    let backup = Backup::read(&file.rest, file.spilled.as_ref(), &wiring.plan, order.partition_key.as_deref());
     drop(file);
-    if !open::can_spill(order) {
-        check_fits(engine, backup.as_ref().map_or(0, Backup::spilled_bytes))?;
+    let Backup { checkpoint, mut warnings } = backup.map_err(|error| error.to_string())?;
+    if order.is_in_memory {
+        check_fits(engine, checkpoint.spilled_bytes())?;
     }
-    let share =
-        backup.and_then(|it| it.share(&RestoreTarget { plan: &wiring.plan, layout, sources, all_replicas, force }));
-    let BackupShare { checkpoint, fit, mut warnings } = share.map_err(|error| error.to_string())?;
-    let replica = running.map_or_else(|| RestoredReplica::Lost(lost_state(order)), RestoredReplica::Running);
-    let prepared = checkpoint.map(|checkpoint| prepare_restore(checkpoint, &wiring, replica));
-    let state = prepared.transpose().map_err(|error| error.to_string())?.map(|prepared| {
-        warnings.extend(prepared.warnings);
-        prepared.state
-    });
+    let fit = StatefulProgram::of(&wiring.plan).fit(&checkpoint.manifest.operators);
+    let lost = RestoreTarget::Lost { chunk: order.checkpoint.as_ref().map_or(0, |checkpoint| checkpoint.id.chunk) };
+    let prepared = prepare_restore(checkpoint, &wiring, running.map_or(lost, RestoreTarget::Running));
+    let prepared = prepared.map_err(|error| error.to_string())?;
+    warnings.extend(prepared.warnings);
     if !force {
         check_fit(&fit)?;
     }
     let StateFit { kept, new, dropped } = fit;
-    Ok((state, RestoreOutcome { restored: false, operators: RestoredOperators { kept, new, dropped }, warnings }))
-}
-
-fn layout(order: &InstallOrder) -> ReplicaLayout {
-    ReplicaLayout {
-        replica: order.pipeline.replica,
-        replicas: order.replicas,
-        partition_key: order.partition_key.clone(),
-        routing: Some(if order.divides_by_bins { KeyRouting::Bins } else { KeyRouting::JsonHash }),
-    }
-}
-
-fn lost_state(order: &InstallOrder) -> LostState<'_> {
-    match &order.checkpoint {
-        Some(checkpoint) => LostState { chunk: checkpoint.id.chunk, marker: None },
-        None => LostState { chunk: 0, marker: order.takes_over.as_ref().map(|takeover| &*takeover.marker) },
-    }
+    Ok((
+        prepared.state,
+        RestoreOutcome { restored: false, operators: RestoredOperators { kept, new, dropped }, warnings },
+    ))
 }
 
 /// Waits until a pipeline that was just installed is open and has stored its state.

@@ -126,7 +126,6 @@ pub fn load(live: &LivePipeline, epoch: u64) -> PipelineLoad {
         resident_bytes: total(|of| of.resident_bytes),
         spilled_bytes: total(|of| of.spilled_bytes),
         checkpoint: live.last_checkpoint().map(|(at, bytes)| (unix_ms(at), bytes)),
-        records_without_key: live.intake().records_without_key(),
         alarms: alarms::counts(live),
     }
 }

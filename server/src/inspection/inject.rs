@@ -84,17 +84,12 @@ pub fn inject(pipeline: &LivePipeline, tap: &Arc<Tap>, events: Vec<InjectedRecor
         fields.insert("event_type".into(), Value::String(event_type));
         ReinjectedMessage { inlet: None, topic: "".into(), payload: Value::Object(fields).to_string().into(), source }
     };
-    enqueue(pipeline, tap, events.into_iter().map(to_message).collect(), Vec::new(), false)
+    enqueue(pipeline, tap, events.into_iter().map(to_message).collect(), Vec::new())
 }
 
 /// Replays dead letters through their original source. If the program no longer has that connector, the record is
 /// injected as an event.
-pub fn replay(
-    pipeline: &LivePipeline,
-    tap: &Arc<Tap>,
-    mut letters: Vec<Letter>,
-    is_routed: bool,
-) -> Result<CausedAnswer, Refused> {
+pub fn replay(pipeline: &LivePipeline, tap: &Arc<Tap>, mut letters: Vec<Letter>) -> Result<CausedAnswer, Refused> {
     if letters.iter().any(|letter| letter.reason == UNDELIVERABLE) {
         return resend(pipeline, letters);
     }
@@ -119,7 +114,7 @@ pub fn replay(
             payload,
         }
     };
-    enqueue(pipeline, tap, letters.into_iter().map(to_message).collect(), retries, is_routed)
+    enqueue(pipeline, tap, letters.into_iter().map(to_message).collect(), retries)
 }
 
 fn resend(pipeline: &LivePipeline, letters: Vec<Letter>) -> Result<CausedAnswer, Refused> {
@@ -158,7 +153,6 @@ fn enqueue(
     tap: &Arc<Tap>,
     messages: Vec<ReinjectedMessage>,
     mut retries: Vec<String>,
-    is_routed: bool,
 ) -> Result<CausedAnswer, Refused> {
     if messages.len() > CHUNK_ROWS {
         return Err(Refused::Cannot(format!(
@@ -193,7 +187,7 @@ fn enqueue(
             collected.complete_chunk(index, caused);
         };
         let retries = if target.messages.is_empty() { std::mem::take(&mut retries) } else { Vec::new() };
-        (target.inlet, body(target, retries, is_routed, Box::new(hook), tap))
+        (target.inlet, body(target, retries, Box::new(hook), tap))
     });
     if intake.inject(bodies.collect()) {
         Ok(receiver)
@@ -202,14 +196,13 @@ fn enqueue(
     }
 }
 
-fn body(target: InjectionTarget, retries: Vec<String>, is_routed: bool, hook: CausedHook, tap: &Arc<Tap>) -> ChunkBody {
+fn body(target: InjectionTarget, retries: Vec<String>, hook: CausedHook, tap: &Arc<Tap>) -> ChunkBody {
     let tap = tap.clone();
     ChunkBody::Injected {
         messages: target.messages,
         readings: target.readings,
         retries,
         source: target.source,
-        is_routed,
         cut: Box::new(move |chunk| tap.expect(chunk, hook)),
     }
 }

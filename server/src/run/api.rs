@@ -130,12 +130,7 @@ impl DeadLetterAccess for RunApi {
         self.folder(pipeline).map_or(Ok(0), |folder| folder.letters.clear(selection))
     }
 
-    fn replay(
-        &self,
-        key: &PipelineKey,
-        letters: Vec<Letter>,
-        is_routed: bool,
-    ) -> Pending<'static, Result<u64, Refused>> {
-        self.run.engine.replay(key, letters, is_routed)
+    fn replay(&self, key: &PipelineKey, letters: Vec<Letter>) -> Pending<'static, Result<u64, Refused>> {
+        self.run.engine.replay(key, letters)
     }
 }

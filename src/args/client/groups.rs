@@ -27,7 +27,7 @@ pub struct DeployArgs {
     /// Number of replicas of each pipeline [default: unchanged; 1 for a new pipeline]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=64))]
     pub replicas: Option<u16>,
-    /// Field by which records are partitioned across replicas [default: unchanged]
+    /// Make --replicas mean --workers (for compatibility with Varpulis) [default: unchanged]
     #[arg(long, value_name = "FIELD")]
     pub partition_key: Option<String>,
     /// Same as PROGRAM (for compatibility with Varpulis)

@@ -44,7 +44,7 @@ pub struct RebalanceArgs {
 /// Arguments of `rescale`.
 #[derive(Clone, Debug, Args)]
 #[command(
-    after_help = "Examples:\n  rarog rescale fraud --workers 4 --threads 2\n  rarog rescale hot --replicas 3\n  rarog rescale rooms --replicas 2 --partition-key room\n\nWorkers and threads keep the state and the results of the pipeline, whatever its keys are.\nWith a partition key, the new replicas resume from the state of the old ones. Without one, old and new replicas overlap\nfor a few seconds: records are duplicated, but none are lost."
+    after_help = "Examples:\n  rarog rescale fraud --workers 4 --threads 2\n  rarog rescale hot --replicas 3\n\nWorkers and threads keep the state and the results of the pipeline, whatever its keys are.\nWith state or a partition key, --replicas means --workers. Otherwise old and new replicas overlap for a few seconds:\nrecords are duplicated, but none are lost."
 )]
 pub struct RescaleArgs {
     /// Pipeline, as NAME or GROUP/NAME
@@ -56,7 +56,7 @@ pub struct RescaleArgs {
     #[arg(long, value_name = "N", required_unless_present_any = ["workers", "threads"])]
     #[arg(value_parser = clap::value_parser!(u16).range(1..=64))]
     pub replicas: Option<u16>,
-    /// Field by which records are partitioned across replicas [default: unchanged]
+    /// Make --replicas mean --workers (for compatibility with Varpulis) [default: unchanged]
     #[arg(long, value_name = "FIELD")]
     pub partition_key: Option<String>,
     #[command(flatten)]
@@ -78,10 +78,10 @@ pub struct ParallelismArgs {
 /// Arguments of `checkpoint`.
 #[derive(Clone, Debug, Args)]
 #[command(
-    after_help = "Examples:\n  rarog checkpoint sums\n  rarog checkpoint sensors/sums -o backup/sums.checkpoint\n\nThe pipeline keeps running, and the file covers all its replicas. Failovers, migrations and upgrades transfer state\nautomatically; use this file if the state is lost, or to move it to another cluster: rarog restore sums sums.checkpoint\nWithout --timeout, the command waits as long as the size of the state requires."
+    after_help = "Examples:\n  rarog checkpoint sums\n  rarog checkpoint sensors/sums -o backup/sums.checkpoint\n\nThe pipeline keeps running. Failovers, migrations and upgrades transfer state automatically; use this file\nif the state is lost, or to move it to another cluster: rarog restore sums sums.checkpoint\nWithout --timeout, the command waits as long as the size of the state requires."
 )]
 pub struct CheckpointArgs {
-    /// Pipeline, as NAME or GROUP/NAME; NAME#1 selects one replica
+    /// Pipeline, as NAME or GROUP/NAME
     #[arg(value_name = "PIPELINE")]
     pub pipeline: String,
     /// Output file, overwritten if it exists [default: ./NAME.checkpoint]
@@ -94,23 +94,23 @@ pub struct CheckpointArgs {
 /// Arguments of `restore`.
 #[derive(Clone, Debug, Args)]
 #[command(
-    after_help = "Examples:\n  rarog restore sums sums.checkpoint\n  rarog restore --cluster cluster.backup\n\nThe pipeline pauses briefly. Its operator state is replaced, so the effects of events after the checkpoint are lost.\nAcknowledged messages are not redelivered; files and generators resume from their position in the checkpoint. If the\nprogram has changed, state is restored for the operators that still match. The number of replicas may differ from that\nof the backup. Without --timeout, the command waits as long as the size of the state requires."
+    after_help = "Examples:\n  rarog restore sums sums.checkpoint\n  rarog restore --cluster cluster.backup\n\nThe pipeline pauses briefly. Its operator state is replaced, so the effects of events after the checkpoint are lost.\nAcknowledged messages are not redelivered; files and generators resume from their position in the checkpoint. If the\nprogram has changed, state is restored for the operators that still match. The number of workers may differ from that\nof the backup. Without --timeout, the command waits as long as the size of the state requires."
 )]
 pub struct RestoreArgs {
-    /// Pipeline, as NAME or GROUP/NAME; NAME#1 selects one replica
+    /// Pipeline, as NAME or GROUP/NAME
     #[arg(value_name = "PIPELINE", required_unless_present = "backup")]
     pub pipeline: Option<String>,
-    /// File written by `rarog checkpoint`, or one such file for each replica
+    /// File written by `rarog checkpoint`
     #[arg(value_name = "FILE", required_unless_present_any = ["backup", "accept_gap"])]
     pub files: Vec<PathBuf>,
     /// Restore all groups, connectors and states from a file of `rarog backup`, into a cluster without groups
     #[arg(long = "cluster", value_name = "FILE", conflicts_with_all = ["pipeline", "force", "server"])]
     pub backup: Option<PathBuf>,
-    /// Let a pipeline that waits for lost workers resume from the newest checkpoint that the others have; what it has
-    /// acknowledged since is lost
+    /// Let a pipeline that waits for lost workers, or to merge its keyed replicas, resume from the checkpoints that are
+    /// available; `rarog status` says what is lost
     #[arg(long, conflicts_with_all = ["files", "backup", "force", "server"])]
     pub accept_gap: bool,
-    /// Restore even if the file has no state for the pipeline's operators, or has keys of other replicas
+    /// Restore even if the file has no state for the pipeline's operators
     #[arg(long)]
     pub force: bool,
     #[command(flatten)]

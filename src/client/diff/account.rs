@@ -1,7 +1,16 @@
 //! Prints what an edit costs.
 
-use crate::client::partitioning;
 use rarog_api::state_changes::{EditAccount, EditImpact, StateChange};
+use rarog_api::types::{DeploymentWarning, DeploymentWarningKind, GroupView};
+
+/// Prints the coordinator's warnings about a deployment, except those about programs and losses, which its preview shows.
+pub fn warn(group: &GroupView) {
+    for DeploymentWarning { pipeline, kind, message } in &group.deployment_warnings {
+        if !matches!(kind, DeploymentWarningKind::Program | DeploymentWarningKind::Loss) {
+            say_line!("warning: {}/{pipeline}: {message}", group.name);
+        }
+    }
+}
 
 /// Prints everything that an edit does not simply keep.
 pub fn announce(pipeline: &str, account: &EditAccount) {
@@ -9,7 +18,6 @@ pub fn announce(pipeline: &str, account: &EditAccount) {
         let name = operator.name();
         match operator.state {
             StateChange::Lost => say_line!("warning: {pipeline}: {name} loses its state"),
-            StateChange::Split => say_line!("warning: {}", partitioning::loss_warning(pipeline, operator)),
             StateChange::New => say_line!("{pipeline}: {name} is new and starts without state"),
             StateChange::Kept if operator.notes.is_empty() => {}
             StateChange::Kept => say_line!("{pipeline}: {name} keeps its state; {}", operator.notes.join("; ")),

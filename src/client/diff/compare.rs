@@ -3,7 +3,7 @@
 use super::account::announce;
 use crate::client::losses::Losses;
 use crate::client::names::base;
-use crate::client::partitioning;
+use crate::client::plans;
 use crate::client::project::known_connectors;
 use crate::failure::Failure;
 use crate::terminal::unified;
@@ -17,6 +17,7 @@ use rarog_model::group_request::{GroupRequest, PipelineRequest};
 use rarog_model::redaction;
 use rarog_model::settings::{ByteSize, CheckpointInterval, PipelineSettings, StateSetting};
 use rarog_model::spec::{ConnectorSpec, PipelineSpec};
+use rarog_model::state::ProgramFacts;
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -81,7 +82,7 @@ impl GroupDiff {
         of_cluster: &[ConnectorView],
     ) -> Result<GroupDiff, Failure> {
         let known = known_connectors(of_cluster, &[])?;
-        let planned = |source: &str| partitioning::plan(source, &known).unwrap_or_default();
+        let planned = |source: &str| plans::plan(source, &known).unwrap_or_default();
         let empty = Plan::default();
         let plan = |name: &str| plans.get(name).unwrap_or(&empty);
         let is_new = before.is_none();
@@ -89,13 +90,16 @@ impl GroupDiff {
         let mut running = before.map(running).unwrap_or_default();
         let unchecked: Vec<String> = running
             .iter()
-            .filter(|old| partitioning::plan(&old.source, &known).is_none())
+            .filter(|old| plans::plan(&old.source, &known).is_none())
             .map(|old| old.wanted.name.clone())
             .collect();
         let mut pipelines = Vec::new();
         let state = |name: &str| running.iter().find(|old| old.wanted.name == name).map(|old| old.wanted.state);
         let settings = |name: &str| PipelineSettings { state: state(name).unwrap_or_default(), ..Default::default() };
-        let wanted = group.clone().keeping(settings);
+        let mut wanted = group.clone().keeping(settings);
+        for new in &mut wanted.pipelines {
+            new.resolve_replicas(&ProgramFacts { stateful: plan(&new.name).needs_checkpoints(), ..Default::default() });
+        }
         for new in &wanted.pipelines {
             match running.iter().position(|old| *old.wanted.name == *new.name) {
                 None => pipelines.push(started(&new.spec())),
@@ -206,14 +210,13 @@ fn changed(
     if effects.is_empty() && has_other_ends && old.source == *new.source {
         effects.push(format!("restarts on {} with its changed connector", old.on));
     }
-    let can_rescale = !old.wanted.settings().is_in_memory() && !new.settings.settings().is_in_memory();
     let state = new.settings.settings().state;
     let before = old.spec();
     let new = &new.spec();
     let operators = if before.divides_like(new) && old.runs(&new.source) {
         Vec::new()
     } else {
-        state_changes::of_pipeline(&before, &old_plan, new, plan, can_rescale)
+        state_changes::of_program(&old_plan, plan)
     };
     (!effects.is_empty()).then(|| PipelineDiff {
         account: EditAccount::of_change(&old_plan, plan, operators, old.held),
@@ -235,15 +238,13 @@ fn effects(old: &RunningVersion, new: &PipelineRequest) -> Vec<String> {
     let other_key = wanted.partition_key != new.partition_key;
     let is_repartitioned = !old.spec().divides_like(new);
     if is_repartitioned {
-        let key = new.partition_key.as_ref().filter(|_| new.replicas > 1);
-        let key = key.map(|key| format!(" partitioned by {key}")).unwrap_or_default();
         let now = counted(new.replicas.into(), "new replica");
         let before = wanted.replicas;
-        effects.push(format!("{now}{key} instead of {before} on {on}"));
+        effects.push(format!("{now} instead of {before} on {on}"));
     } else if !old.runs(&new.source) {
         effects.push(format!("restarts on {on} with the new program"));
     } else if other_key {
-        effects.push("the partition key takes effect only with several replicas".into());
+        effects.push("its partition key changes, which affects no results".into());
     }
     if !is_repartitioned && old.runs(&new.source) && !settings_before.runs_like(&settings) {
         effects.push(format!("restarts on {on} with its state"));
@@ -333,10 +334,9 @@ mod tests {
         assert_eq!(effects(&running(1, None), &new(1, None, "a", None)), Vec::<String>::new());
         for (old, new, expected) in [
             (running(1, None), new(1, None, "b", None), "restarts on w with the new program"),
-            (running(1, None), new(2, Some("k"), "a", None), "2 new replicas partitioned by k instead of 1 on w"),
-            (running(2, Some("k")), new(2, Some("l"), "a", None), "2 new replicas partitioned by l instead of 2 on w"),
-            (running(2, Some("k")), new(1, Some("k"), "b", None), "1 new replica instead of 2 on w"),
-            (running(1, None), new(1, Some("k"), "a", None), "takes effect only with several"),
+            (running(1, None), new(2, None, "a", None), "2 new replicas instead of 1 on w"),
+            (running(2, None), new(1, None, "b", None), "1 new replica instead of 2 on w"),
+            (running(1, None), new(1, Some("k"), "a", None), "affects no results"),
             (running(1, None), new(1, None, "a", Some("v")), "prefers v from its next placement on"),
         ] {
             let effects = effects(&old, &new);

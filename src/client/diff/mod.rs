@@ -4,11 +4,11 @@ mod account;
 mod compare;
 
 use super::call::{ClusterClient, GROUPS, segment};
-use super::{partitioning, project};
+use super::{plans, project};
 use crate::args::DiffArgs;
 use crate::failure::Failure;
 use crate::terminal::{Document, Style, print};
-pub use account::announce;
+pub use account::{announce, warn};
 pub use compare::{ConnectorDiff, GroupDiff};
 use compare::{PipelineChange, PipelineDiff};
 use rarog_api::state_changes::{self, EditAccount, EditImpact, StateChange, StatefulOperator};
@@ -24,7 +24,6 @@ pub fn diff(args: &DiffArgs) -> Result<bool, Failure> {
     let of_cluster = client.connectors()?;
     let groups = projects.iter().map(|project| {
         let plans = project.compile(&of_cluster)?;
-        partitioning::warn(&partitioning::warnings_of_group(&project.group, &plans));
         let before: Option<GroupView> = client.find(&format!("{GROUPS}/{}", segment(&project.group.name)))?;
         GroupDiff::of(&project.group, &project.connectors, &plans, before, &of_cluster)
     });
@@ -35,13 +34,13 @@ pub fn diff(args: &DiffArgs) -> Result<bool, Failure> {
 
 /// Compares a deployed group with programs that need no further files or connectors.
 pub fn of_request(client: &ClusterClient, before: GroupView, group: &GroupRequest) -> Result<GroupDiff, Failure> {
-    let plans = partitioning::plans(client, &group.spec().pipelines)?;
+    let plans = plans::plans(client, &group.spec().pipelines)?;
     GroupDiff::of(group, &[], &plans, Some(before), &client.connectors()?)
 }
 
 /// Accounts for the reload of a standalone pipeline, or without `new` for its deletion.
 pub fn of_standalone(old: &LocalPipeline, new: Option<&Plan>) -> EditAccount {
-    let Some(plan) = partitioning::plan(&old.source, &[]) else { return EditAccount::unknown() };
+    let Some(plan) = plans::plan(&old.source, &[]) else { return EditAccount::unknown() };
     match new {
         Some(new) => EditAccount::of_change(&plan, new, state_changes::of_program(&plan, new), old.held.clone()),
         None => EditAccount::of_removal(&plan, std::iter::empty(), old.held.clone()),
@@ -90,9 +89,6 @@ fn format_operator(operator: &StatefulOperator, style: Style) -> String {
     let state = match operator.state {
         StateChange::Kept => style.good("keeps its state"),
         StateChange::Lost => style.bad("is removed, and its state is lost"),
-        StateChange::Split => {
-            style.bad("cannot be redistributed among the replicas, so its next results may be incomplete")
-        }
         StateChange::New => "is new and starts without state".into(),
     };
     [&[format!("{} {state}", operator.name())], &operator.notes[..]].concat().join("; ")

@@ -85,7 +85,9 @@ pub fn top(args: &TopArgs) -> Result<(), Failure> {
 /// The last checkpoint of a pipeline, as the cluster knows it.
 fn checkpoint(topology: &ClusterTopology, flow: &FlowCounters) -> Option<CheckpointView> {
     let group = topology.groups.iter().find(|group| Some(&group.group_name) == flow.group_name.as_ref())?;
-    group.pipelines.iter().find(|it| it.name == flow.pipeline_name)?.checkpoint.clone()
+    // The workers of a pipeline with a partition key are listed like replicas.
+    let names = [flow.pipeline_name.clone(), format!("{}#0", flow.pipeline_name)];
+    group.pipelines.iter().find(|it| names.contains(&it.name))?.checkpoint.clone()
 }
 
 fn line(before: &[FlowCounters], now: &FlowCounters, checkpoint: Option<CheckpointView>) -> TopRow {

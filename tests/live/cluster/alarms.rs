@@ -176,8 +176,10 @@ fn commands_reach_the_keys_of_all_workers() {
     let page = chain.rest("viewer").get("/api/v1/overview/alarms?pipeline=cold&offset=6&limit=5").unwrap().json();
     assert_eq!((&page["total"], page["alarms"].as_array().map(Vec::len)), (&json!(8), Some(2)));
     assert_eq!(chain.rest("viewer").get("/api/v1/overview/alarms?stream=Wram").unwrap().status, 404);
-    let (code, _, stderr) = try_rarog(&chain.0, &["rescale", "cold", "--replicas", "2", "--api-key", "admin"]);
-    assert!(code != 0 && stderr.contains("use workers instead"), "{stderr}");
+    let (code, _, stderr) =
+        try_rarog(&chain.0, &["rescale", "cold", "--replicas", "2", "--wait", "--api-key", "admin"]);
+    assert_eq!(code, 0, "{stderr}");
+    chain.wait_for_counts([0, 8, 0, 0]);
 }
 
 #[needs(Mosquitto)]

@@ -119,13 +119,12 @@ pub fn workers(count: usize) -> Layout {
 
 #[needs(Mosquitto)]
 #[test]
-fn backup_restores_with_any_replica_count() {
-    let mut old = Counting::start(&workers(1));
+fn backup_restores_with_any_worker_count() {
+    let mut old = Counting::start(&workers(3));
     assert_eq!(old.round(), [1; KEYS]);
     old.rescale("3");
     assert_eq!(old.round(), [2; KEYS]);
     let backup = old.checkpoint("counts");
-    let [first, second, third] = ["counts#0", "counts#1", "counts#2"].map(|replica| old.checkpoint(replica));
 
     let mut new = Counting::start(&workers(2));
     rarog(&new.cluster, &["restore", "counts", &backup]);
@@ -139,21 +138,10 @@ fn backup_restores_with_any_replica_count() {
     *damaged.last_mut().expect("it is not empty") ^= 1;
     fs::write(&broken, damaged).expect("the folder is writable");
     new.assert_refused(&["counts", &broken], "corrupt");
-    new.assert_refused(&["counts", &first, &third], "incomplete: it lacks replica 1");
-    new.assert_refused(&["counts#1", &first], "belong to other replicas");
     assert_eq!(new.round(), [4; KEYS]);
-    for files in [&[&*backup][..], &[&*third, &*first, &*second]] {
-        let (code, _, stderr) = try_rarog(&new.cluster, &[&["restore", "counts"], files].concat());
-        assert_eq!((code, &*stderr), (0, ""));
-        assert_eq!(new.round(), [3; KEYS]);
-    }
-
-    new.rescale("1");
-    let (code, _, stderr) = try_rarog(&new.cluster, &["restore", "counts", &second]);
-    assert!(code == 0 && stderr.contains("lacks the keys (values of k) of replicas 0 and 2"), "{code}: {stderr}");
-    let mut counts = new.round();
-    counts.dedup();
-    assert_eq!(counts, [1, 3]);
+    let (code, _, stderr) = try_rarog(&new.cluster, &["restore", "counts", &backup]);
+    assert_eq!((code, &*stderr), (0, ""));
+    assert_eq!(new.round(), [3; KEYS]);
 }
 
 #[needs(Mosquitto)]
@@ -175,10 +163,6 @@ fn backup_recovers_lost_state_and_keeps_sessions() {
     for worker in &mut fixture.cluster.workers {
         worker.launch();
     }
-    wait_until("both replicas wait", TIMEOUT, || {
-        let group = fixture.cluster.coordinator(0).get("/api/v1/cluster/pipeline-groups/g").ok()?;
-        (group.body.matches("rarog restore").count() == 2).then_some(())
-    });
     wait_for_status(&fixture.cluster, 1, "rarog restore");
     rarog(&fixture.cluster, &["restore", "counts", &backup]);
     assert_eq!(fixture.next_counts(), [3; KEYS]);
@@ -219,13 +203,36 @@ fn restored_coordinator_catches_up_with_migration() {
 
 #[needs(Mosquitto)]
 #[test]
-fn restored_coordinator_reports_missed_rescale() {
-    let mut fixture = Counting::start(&workers(1));
+fn restored_coordinator_catches_up_with_rescale() {
+    let mut fixture = Counting::start(&workers(2));
     assert_eq!(fixture.round(), [1; KEYS]);
     fixture.lose_change(|fixture| {
         fixture.rescale("2");
         assert_eq!(fixture.round(), [2; KEYS]);
+    });
+    fixture.cluster.wait_for_sockets(0, 2, TIMEOUT);
+    assert_eq!(fixture.round(), [3; KEYS]);
+    fixture.cluster.wait_placed(0, "counts", "", TIMEOUT);
+    assert_eq!(fixture.round(), [4; KEYS]);
+}
+
+#[needs(Mosquitto)]
+#[test]
+fn restored_coordinator_reports_missed_replicas() {
+    let mut fixture = Counting::start(&workers(1));
+    assert_eq!(fixture.round(), [1; KEYS]);
+    fixture.lose_change(|fixture| {
+        assert_eq!(fixture.round(), [2; KEYS]);
         fixture.checkpoint("counts");
+        let source = "stream Copies = Reading.from(mqtt_1, topic: \"in\").emit(k)";
+        let group = json!({"name": "g", "pipelines": [{"name": "counts", "source": source, "replicas": 2}]});
+        let response =
+            fixture.cluster.post_with_retry(0, "/api/v1/cluster/pipeline-groups?replace=true&keep_state=false", &group);
+        assert_eq!(response.status, 200, "{response}");
+        wait_until("the earlier replica is retired", TIMEOUT, || {
+            let worker = fixture.cluster.coordinator(0).get("/api/v1/cluster/workers/worker-1").ok()?;
+            (worker.json()["assigned_pipelines"] == json!(["counts#0", "counts#1"])).then_some(())
+        });
         wait_until("the earlier sessions are removed", TIMEOUT, || {
             let groups = fixture.cluster.coordinator(0).get("/api/v1/cluster/pipeline-groups").ok()?;
             (groups.json()["sessions_to_remove"] == 0).then_some(())

@@ -72,7 +72,6 @@ fn scaling_up_and_down_loses_nothing() {
     let replicas = |n: u64| {
         let mut spec = group_of(1);
         spec["pipelines"][0]["replicas"] = json!(n);
-        spec["pipelines"][0]["partition_key"] = json!("sensor_id");
         spec
     };
     let put = |cluster: &mut Cluster, n: u64| {

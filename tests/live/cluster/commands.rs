@@ -92,8 +92,7 @@ fn replicas_and_drains_lose_nothing() {
         Duration::from_secs(7),
         &mut cluster,
         |cluster| {
-            let shown =
-                rarog(cluster, &["rescale", &pipeline, "--replicas", "2", "--partition-key", "sensor_id", "--wait"]);
+            let shown = rarog(cluster, &["rescale", &pipeline, "--replicas", "2", "--wait"]);
             assert_eq!(shown.matches(": running").count(), 2, "{shown}");
         },
         |cluster| _ = rarog(cluster, &["drain", "worker-1", "--wait"]),

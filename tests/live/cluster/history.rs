@@ -46,9 +46,6 @@ fn paused_group_survives_failover_and_upgrade() {
     assert!(rarog(&fixture.cluster, &["status"]).contains("paused"));
     let event = json!({"event_type": "Reading", "fields": {"k": "k0"}});
     assert_eq!(fixture.cluster.post_with_retry(0, &format!("{GROUPS}/g/inject"), &event).status, 409);
-    let (code, _, stderr) =
-        try_rarog(&fixture.cluster, &["rescale", "counts", "--replicas", "2", "--partition-key", "k"]);
-    assert!(code != 0 && stderr.contains("resume"), "{code}: {stderr}");
 
     let home = get(&fixture.cluster, &format!("{GROUPS}/g"));
     let home: Value = serde_json::from_str(&home).expect("it is JSON");

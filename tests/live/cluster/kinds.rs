@@ -261,21 +261,24 @@ fn survive_upgrade(kinds: &[(&str, &str)], worker_options: &[&str]) {
 #[needs(Mosquitto)]
 #[test]
 fn all_state_kinds_survive_replica_rescale() {
-    let kinds: Vec<(&str, &str)> = KINDS.into_iter().filter(|(kind, _)| *kind != "distinct").collect();
+    let kinds = KINDS;
     Comparison::start(&kinds, &[NO_BUDGET]).run_with_faults(DEFAULT_RATE / 4.0, |cluster| {
-        // Each rescale kills a different worker at a different point.
-        for (at, replicas) in [3_usize, 2, 1].into_iter().enumerate() {
+        // Each kill hits a different worker at a different point. An interrupted rescale from or to one worker can change
+        // the ids of repeated outputs.
+        for (replicas, killed) in [(2, None), (3, Some(0)), (2, Some(1)), (3, Some(2)), (1, None)] {
             let group = group(&kinds, json!({"replicas": replicas, "partition_key": "k"}));
             let coordinator = cluster.coordinator(0);
             thread::scope(|scope| {
                 let change = scope.spawn(|| coordinator.put("/api/v1/cluster/pipeline-groups/kinds", &group));
-                thread::sleep(Duration::from_millis(300 + 700 * at as u64));
-                cluster.workers[at].kill();
-                cluster.workers[at].launch();
+                if let Some(at) = killed {
+                    thread::sleep(Duration::from_millis(300 + 700 * at as u64));
+                    cluster.workers[at].kill();
+                    cluster.workers[at].launch();
+                }
                 let response = change.join().expect("it is asked").expect("it answers");
                 assert_eq!(response.status, 200, "{response}");
             });
-            wait_until(&format!("{replicas} replicas of each run alone"), TIMEOUT, || {
+            wait_until(&format!("{replicas} workers of each run"), TIMEOUT, || {
                 let topology = cluster.coordinator(0).get("/api/v1/cluster/topology").ok()?.json();
                 let entries = topology["groups"][0]["pipelines"].as_array()?;
                 let are_running = entries.iter().all(|entry| entry["status"] == "running");

@@ -21,7 +21,6 @@ mod letters;
 mod members;
 mod once;
 mod parallel;
-mod partition_keys;
 mod raft;
 mod recordings;
 mod replicas;

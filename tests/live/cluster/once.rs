@@ -177,9 +177,9 @@ stream Rounds = Counts
 #[needs(Mosquitto)]
 #[test]
 fn exactly_once_across_rescales() {
-    let cluster = Cluster::start(&Layout::raft(1, &[0, 0]));
+    let cluster = Cluster::start(&Layout::raft(1, &[0, 0, 0]));
     cluster.wait_until_writable();
-    cluster.wait_for_workers(0, 2, TIMEOUT);
+    cluster.wait_for_workers(0, 3, TIMEOUT);
     assert_eq!(cluster.register_connector(0, 1).status, 201);
     let group = |replicas: u64| {
         let pipeline = json!({"name": "counts", "source": COUNTS, "replicas": replicas, "partition_key": "sensor_id"});
@@ -198,9 +198,10 @@ fn exactly_once_across_rescales() {
             let path = "/api/v1/cluster/pipeline-groups/counts";
             let response = cluster.coordinator(0).put(path, &group(replicas)).expect("it answers");
             assert_eq!(response.status, 200, "{response}");
-            wait_until("the new replicas run", TIMEOUT, || {
+            wait_until("it runs on its workers", TIMEOUT, || {
                 let group = cluster.coordinator(0).get(path).ok()?.json();
-                let all = group["placements"].as_array()?.len() == replicas as usize;
+                let secondaries = group["placements"][0]["secondaries"].as_array().map_or(0, Vec::len);
+                let all = 1 + secondaries as u64 == replicas;
                 (all && group["status"] == "running").then_some(())
             });
         }

@@ -207,19 +207,6 @@ fn omitted_state_warns_about_affected_streams() {
 
 #[needs(Mosquitto)]
 #[test]
-fn keyed_replica_replays_the_clock_of_foreign_records() {
-    let mut fixture = RecordingFixture::new(1);
-    fixture.deploy(&Y.replace(".window", ".partition_by(v).window"), json!({"replicas": 2, "partition_key": "v"}));
-    let recorder = fixture.record("case", &format!("p#1 --limit 8 --api-key {KEY}"));
-    for step in 0..40 {
-        fixture.publish("b", step * 10);
-    }
-    assert!(counts(&fixture.finish(recorder)).len() >= 7);
-    assert!(fixture.read("case/input.evt").contains("#foreign"));
-}
-
-#[needs(Mosquitto)]
-#[test]
 fn recording_has_files_and_table_refreshes() {
     let fixture = RecordingFixture::new(1);
     let set_limit = |most: u64| {

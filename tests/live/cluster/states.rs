@@ -1,7 +1,7 @@
 //! Window state across migrations and upgrades. Every sum is verified.
 
 use crate::live::cluster::TIMEOUT;
-use crate::live::cluster::commands::{repair_outages, wait_until_unhealthy, wait_until_well};
+use crate::live::cluster::commands::{rarog, repair_outages, wait_until_unhealthy, wait_until_well};
 use crate::live::cluster::windows::{Windowed, group};
 use rarog_testkit::Broker;
 use rarog_testkit::Scratch;
@@ -149,23 +149,15 @@ fn failed_upgrade_keeps_old_program_and_windows() {
 
 #[needs(Mosquitto)]
 #[test]
-fn denied_markers_keep_existing_replicas() {
+fn keyed_replicas_rescale_without_markers() {
     let directory = Scratch::new("states");
     let rights = directory.join("rights");
     std::fs::write(&rights, "topic readwrite in\ntopic readwrite sums\n").expect("the directory is writable");
     let lines = vec![format!("acl_file {}", rights.display())];
     let fixture = Windowed::start(&Layout { broker_lines: lines, ..Layout::raft(1, &[0, 0]).long_ping_deadline() }, 20);
-    let rest = fixture.cluster.coordinator(0);
-    let path = "/api/v1/cluster/pipelines/sums/sums/replicas";
-    let replicas = |count: u64| rest.put(path, &json!({"replicas": count, "partition_key": "k"})).expect("it answers");
-    assert_eq!(replicas(2).status, 200);
-    wait_until("the denial is reported", TIMEOUT, || {
-        let group = rest.get("/api/v1/cluster/pipeline-groups/sums").ok()?.json();
-        let mut reasons = group["placements"].as_array()?.iter().filter_map(|it| it["reason"].as_str());
-        reasons.find(|reason| reason.contains("rarog/marker/#")).map(drop)
-    });
-    let response = replicas(1);
-    assert_eq!((response.status, &response.json()["status"]), (200, &json!("running")), "{response}");
+    for count in ["2", "1"] {
+        rarog(&fixture.cluster, &["rescale", "sums", "--replicas", count, "--partition-key", "k", "--wait"]);
+    }
     fixture.verify();
 }
 

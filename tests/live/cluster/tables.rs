@@ -121,7 +121,7 @@ fn rows_survive_migration_failover_and_rescale() {
         plant.cluster.post_with_retry(0, &format!("{GROUPS}/plant/inject-batch"), &json!({"events_text": rows}));
     assert_eq!(response.json()["events_sent"], DEVICES, "{response}");
     plant.assert_lookups(7, 400);
-    plant.wait_for_rows("Devices?key=0&pipeline=found%231", json!([{"id": 0, "site": "new", "most": 400}]));
+    plant.wait_for_rows("Devices?key=0&pipeline=found", json!([{"id": 0, "site": "new", "most": 400}]));
     plant.wait_for_rows("Sites", json!([{"site": "new", "n": DEVICES}]));
 
     plant.publisher.publish("devices/0", 1, r#"{"site":"none"}"#);

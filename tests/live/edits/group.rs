@@ -68,9 +68,13 @@ pub struct Group {
 
 impl Group {
     pub fn start() -> Group {
-        let cluster = Cluster::start(&Layout::raft(1, &[0]).long_ping_deadline());
+        Group::with_workers(1)
+    }
+
+    pub fn with_workers(count: usize) -> Group {
+        let cluster = Cluster::start(&Layout::raft(1, &vec![0; count]).long_ping_deadline());
         cluster.wait_until_writable();
-        cluster.wait_for_workers(0, 1, TIMEOUT);
+        cluster.wait_for_workers(0, count as u64, TIMEOUT);
         let folder = cluster.directory().join("plant");
         fs::create_dir(&folder).unwrap();
         Group { outputs: Outputs::of(&cluster.broker), cluster, folder }

@@ -55,7 +55,7 @@ fn cluster_refuses_a_loss_on_every_path() {
 #[needs(Mosquitto)]
 #[test]
 fn replace_keeps_the_settings_that_it_is_not_given() {
-    let group = Group::start();
+    let group = Group::with_workers(2);
     group.write(PAIRS);
     let file = group.folder.join("meters.vpl").display().to_string();
     let settings =
@@ -69,7 +69,8 @@ fn replace_keeps_the_settings_that_it_is_not_given() {
         pipeline
     };
     let before = deployed();
-    assert_eq!((&before["replicas"], &before["worker_affinity"]), (&json!(2), &json!("worker-1")));
+    assert_eq!((&before["workers"], &before["worker_affinity"]), (&json!(2), &json!("worker-1")));
+    assert_eq!(before["partition_key"], "k");
     group.write(&format!("# edited\n{PAIRS}"));
     rarog(&group.cluster, &["deploy", &file, "--group", "plant", "--replace", "--wait"]);
     assert_eq!(deployed(), before);

@@ -8,7 +8,7 @@ use rarog_model::ids::{PipelineKey, Uuid};
 use rarog_model::names::pipeline_id;
 use rarog_model::state::Phase;
 use rarog_testkit::judge::{verify_outputs, wait_for_distinct};
-use rarog_testkit::{Broker, Observer, Publisher, Settings, ports::free_port, program};
+use rarog_testkit::{Broker, Observer, Publisher, Settings, assert_fails, ports::free_port, program};
 use serde_json::json;
 use std::future::Future;
 use std::time::Duration;
@@ -16,12 +16,11 @@ use std::time::Duration;
 const REPLICAS: u16 = 3;
 
 /// Returns install orders for the replicas of the standard filter program.
-fn replicas(broker: &Broker, partition_key: Option<&str>) -> Vec<InstallOrder> {
+fn replicas(broker: &Broker) -> Vec<InstallOrder> {
     let order = |replica| {
         let pipeline = PipelineKey { replica, ..key(1) };
         let id = pipeline_id(Uuid::from_u128(1), &pipeline);
-        let partition_key = partition_key.map(str::to_owned);
-        InstallOrder { pipeline, id, replicas: REPLICAS, partition_key, ..worker::seed(broker, 1, 1) }
+        InstallOrder { pipeline, id, replicas: REPLICAS, ..worker::seed(broker, 1, 1) }
     };
     (0..REPLICAS).map(order).collect()
 }
@@ -29,34 +28,36 @@ fn replicas(broker: &Broker, partition_key: Option<&str>) -> Vec<InstallOrder> {
 #[needs(Mosquitto)]
 #[test]
 fn replicas_partition_input() {
-    let key = Some("sensor_id");
-    for (partition_key, divides_by_bins, routes_records) in
-        [(key, true, true), (key, true, false), (key, false, false), (None, false, false)]
-    {
-        let broker = Broker::with(&Settings { max_inflight: 0, ..Settings::default() });
-        let observer = Observer::subscribe(&broker.uri(), "judge", "e2e/output", 1);
-        let workers = [Worker::start(), Worker::start()];
-        let authority = Authority::new();
-        let routed = |order| InstallOrder { divides_by_bins, routes_records, ..order };
-        let orders: Vec<InstallOrder> = replicas(&broker, partition_key).into_iter().map(routed).collect();
-        let of = |order: &InstallOrder| &workers[usize::from(order.pipeline.replica) % 2];
-        for order in &orders {
-            of(order).install(order, &authority);
-            of(order).wait_for_phase(order, "running", |phase| *phase == Phase::Running);
-        }
-        let mut publisher = Publisher::connect(&broker.uri(), "load");
-        for seq in 0..3000 {
-            publisher.publish("e2e/input/1", 1, program::reading(seq));
-        }
-        publisher.finish();
-        wait_for_distinct(&observer, program::hot(3000), TIMEOUT);
-        observer.settle(Duration::from_millis(300));
-        assert_eq!(verify_outputs(&observer.seen(), 3000).repeated, 0);
-        let metrics = workers.each_ref().map(|worker| worker.engine.metrics());
-        let shares: Vec<u64> = metrics.iter().flat_map(|of| of.pipelines.iter()).map(|of| of.events_in).collect();
-        assert!(shares.len() == 3 && shares.iter().sum::<u64>() == 3000, "{shares:?}");
-        assert!(shares.iter().all(|share| (500..1500).contains(share)), "{partition_key:?}: {shares:?}");
+    let broker = Broker::with(&Settings { max_inflight: 0, ..Settings::default() });
+    let observer = Observer::subscribe(&broker.uri(), "judge", "e2e/output", 1);
+    let workers = [Worker::start(), Worker::start()];
+    let authority = Authority::new();
+    let orders: Vec<InstallOrder> = replicas(&broker);
+    let of = |order: &InstallOrder| &workers[usize::from(order.pipeline.replica) % 2];
+    for order in &orders {
+        of(order).install(order, &authority);
+        of(order).wait_for_phase(order, "running", |phase| *phase == Phase::Running);
     }
+    let mut publisher = Publisher::connect(&broker.uri(), "load");
+    for seq in 0..3000 {
+        publisher.publish("e2e/input/1", 1, program::reading(seq));
+    }
+    publisher.finish();
+    wait_for_distinct(&observer, program::hot(3000), TIMEOUT);
+    observer.settle(Duration::from_millis(300));
+    assert_eq!(verify_outputs(&observer.seen(), 3000).repeated, 0);
+    let metrics = workers.each_ref().map(|worker| worker.engine.metrics());
+    let shares: Vec<u64> = metrics.iter().flat_map(|of| of.pipelines.iter()).map(|of| of.events_in).collect();
+    assert!(shares.len() == 3 && shares.iter().sum::<u64>() == 3000, "{shares:?}");
+    assert!(shares.iter().all(|share| (500..1500).contains(share)), "{shares:?}");
+}
+
+#[test]
+fn orders_for_keyed_replicas_are_refused() {
+    let worker = Worker::start();
+    let single = worker::order("stream S = E.emit(k)", free_port(), key(1), 1);
+    let order = InstallOrder { replicas: 2, partition_key: Some("k".into()), ..single };
+    assert_fails(worker.engine.clients(&order), "runs no keyed replicas; upgrade all coordinators");
 }
 
 /// Blocks on a future that another thread completes.

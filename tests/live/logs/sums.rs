@@ -128,7 +128,7 @@ impl Sums {
             self.publish(first + 800..first + 1500);
         }
         self.wait_for_row(11_999, || cluster.logs());
-        let secondary = 1 - cluster.worker(&cluster.wait_placed(0, "sums", "", TIMEOUT).0);
+        let secondary = 1 - cluster.worker(&cluster.wait_placed(0, "sums#0", "", TIMEOUT).0);
         self.publish(12_000..12_500);
         cluster.workers[secondary].kill();
         self.publish(12_500..13_000);

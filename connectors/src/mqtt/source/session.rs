@@ -2,15 +2,14 @@
 
 use super::inbox::SharedInbox;
 use super::read_pace::{READ_PAUSE, ReadPace};
-use super::requests::{REQUEST_QUEUE, confirm_drained, marker, send_acks, send_markers, send_replies, watch_backlog};
+use super::requests::{REQUEST_QUEUE, confirm_drained, send_acks, send_markers, send_replies, watch_backlog};
 use crate::filter_file::FilterFile;
 use crate::io_threads::may_block;
-use crate::message::Output;
 use crate::mqtt::backlog::BacklogWatch;
 use crate::mqtt::client::{Connection, Requests};
 use crate::mqtt::config::{Protocol, SourceConfig};
 use crate::mqtt::connect::connect;
-use crate::mqtt::encoding::{PublishOptions, Qos};
+use crate::mqtt::encoding::Qos;
 use crate::mqtt::events::{LinkEvent, ReceivedMessage, SentPacket};
 use crate::mqtt::filter_edit::DeliveryPairs;
 use crate::mqtt::handover::HandoverStage;
@@ -25,7 +24,6 @@ use crate::mqtt::subscriptions::Subscriptions;
 use crate::mqtt::tables::{self, QUEUE_ADVICE};
 use crate::mqtt::topic::SHARED;
 use crate::permit::PermitCheck;
-use bytes::Bytes;
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -94,8 +92,8 @@ impl Session for SourceSession {
             return SessionEnd::Failed(error);
         }
         self.subscribed &= session_present;
-        if !session_present {
-            self.inject_start_marker();
+        if !session_present && let Some(marking) = self.handover_marking() {
+            marking.on_new_session();
         }
         // With 3.1.1, resubscribing redelivers all retained messages.
         let is_subscribed = self.subscribed && self.config.mqtt.protocol == Protocol::V311;
@@ -158,13 +156,11 @@ impl SourceSession {
     fn send_requests(&self, client: Requests) -> impl Future<Output = ()> + use<> {
         let shared = self.shared.clone();
         let status = self.status.clone();
-        let of_rescale = self.config.marks.clone();
-        let of_handover = self.handover_marking().cloned();
+        let marking = self.handover_marking().cloned();
         async move {
             tokio::select! {
                 () = send_acks(&shared, &client) => {}
-                () = send_markers(of_rescale, &client) => {}
-                () = send_markers(of_handover, &client) => {}
+                () = send_markers(marking, &client) => {}
                 () = confirm_drained(&shared, &status, &client) => {}
                 () = send_replies(&shared, &client) => {}
             }
@@ -192,32 +188,6 @@ impl SourceSession {
             Some(true) => {}
         }
         Ok(())
-    }
-
-    /// Handles a new session. The start marker was lost with the old session, so a synthetic one is injected.
-    fn inject_start_marker(&mut self) {
-        for marking in self.config.marks.iter().chain(self.handover_marking()) {
-            marking.on_new_session();
-        }
-        if let Some(topic) = self.config.starts_after.clone() {
-            let Output { payload, options, .. } = marker(topic.clone());
-            let PublishOptions { retain, .. } = options.into();
-            let topic = Bytes::from(topic);
-            let qos = Qos::AtMostOnce;
-            let packet_id = 0;
-            let dup = false;
-            let user_properties = Vec::new();
-            self.ingest(ReceivedMessage {
-                topic,
-                payload,
-                packet_id,
-                dup,
-                retain,
-                qos,
-                is_tagged: false,
-                user_properties,
-            });
-        }
     }
 
     /// Warns if the broker no longer has a session that it was asked to keep.
@@ -263,7 +233,7 @@ impl SourceSession {
 
     fn note_subscribed(&mut self, session_present: bool) {
         self.subscribed = true;
-        for marking in self.config.marks.iter().chain(self.handover_marking()) {
+        if let Some(marking) = self.handover_marking() {
             marking.subscribed();
         }
         if let Some(mut file) = self.filter_file.take().filter(|file| file.filters.len() > self.config.topics.len()) {
@@ -275,14 +245,11 @@ impl SourceSession {
 
     /// Warns about the consequences of missing markers.
     fn note_missing_markers(&self, missing: &str, why: &str) {
-        let effect = match self.shared.handover {
-            Some(_) => "warning: topics cannot move between sessions, which their order may need,",
-            None => "replicas cannot take over from others",
-        };
-        self.status.report_once(format!("{effect} without {missing}: {why}"));
+        let effect = "topics cannot move between sessions, which their order may need";
+        self.status.report_once(format!("warning: {effect}, without {missing}: {why}"));
     }
 
-    /// Disables markers after the broker rejects their topics. A replica that waits for one keeps waiting.
+    /// Disables markers after the broker rejects their topics.
     fn disable_markers(&mut self, why: &str) {
         let markers = std::mem::take(&mut self.config.markers).join(" and ");
         self.note_missing_markers(&format!("reading {markers}"), why);
@@ -315,7 +282,7 @@ impl SourceSession {
                         connection.ping().await;
                     }
                 }
-                Ok(LinkEvent::Subscribed(Err(refusal))) if wanted.is_optional() && self.config.are_markers_optional => {
+                Ok(LinkEvent::Subscribed(Err(refusal))) if wanted.is_optional() => {
                     self.disable_markers(&refusal.to_string());
                     self.granted(&mut wanted, &[], session_present);
                 }
@@ -325,8 +292,7 @@ impl SourceSession {
                 Ok(LinkEvent::Subscribed(Ok(granted))) => self.granted(&mut wanted, &granted, session_present),
                 Ok(LinkEvent::Unsubscribed) => self.removed(&mut wanted, session_present),
                 Ok(LinkEvent::PubAck { refusal: Some(refusal), .. }) => {
-                    let marking = self.handover_marking().or(self.config.marks.as_ref());
-                    let topic = marking.map(|marking| &*marking.topic).unwrap_or_default();
+                    let topic = self.handover_marking().map(|marking| &*marking.topic).unwrap_or_default();
                     self.note_missing_markers(&format!("a message on {topic}"), &refusal);
                     is_marking = false;
                 }
@@ -352,7 +318,7 @@ impl SourceSession {
                     return SessionEnd::Reconnect;
                 }
                 Err(_) if disconnecting => return SessionEnd::Closed,
-                Err(loss) if (wanted.is_optional() || is_marking) && self.config.are_markers_optional => {
+                Err(loss) if wanted.is_optional() || is_marking => {
                     // Some brokers reject a topic by disconnecting every time, but a single disconnect may be an
                     // outage.
                     self.marker_losses += 1;
@@ -386,9 +352,6 @@ impl SourceSession {
     }
 
     fn ingest(&mut self, arrival: ReceivedMessage) -> bool {
-        if let Some(marking) = &self.config.marks {
-            marking.arrived(&arrival.topic);
-        }
         if arrival.retain {
             self.retained += 1;
             if self.retained == u64::from(self.receive_maximum) {

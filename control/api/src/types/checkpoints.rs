@@ -51,12 +51,10 @@ pub struct TransferSize {
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct RestoreOptions {
-    /// Restore even if the backup has no state for any operator of the pipeline, or has keys of other replicas.
+    /// Restore even if the backup has no state for any operator of the pipeline.
     pub force: bool,
     /// Only check the backup and report what would happen.
     pub dry_run: bool,
-    /// The caller restores all replicas from this backup.
-    pub all_replicas: bool,
 }
 
 /// Restarts a pipeline from an exported checkpoint.
@@ -64,7 +62,7 @@ pub struct RestoreOptions {
 #[schemars(rename = "Restore")]
 pub struct RestoreRequest {
     pub checkpoint: StateDocument,
-    /// Restore even if the checkpoint has no state for any operator of the pipeline, or has keys of other replicas.
+    /// Restore even if the checkpoint has no state for any operator of the pipeline.
     #[serde(default)]
     pub force: bool,
 }

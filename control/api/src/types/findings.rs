@@ -14,7 +14,6 @@ pub enum Check {
     Workers,
     Disk,
     Pipeline,
-    PartitionKey,
     Requests,
     Keys,
     InputGap,

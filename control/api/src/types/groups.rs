@@ -73,6 +73,31 @@ pub struct GroupView {
     pub revision: u64,
     #[serde(flatten)]
     pub findings: Findings,
+    /// Only in the response to a deployment, rescale or rollback.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub deployment_warnings: Vec<DeploymentWarning>,
+}
+
+/// Something about a deployed pipeline that its user may not expect.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct DeploymentWarning {
+    pub pipeline: String,
+    pub kind: DeploymentWarningKind,
+    pub message: String,
+}
+
+/// What a warning about a deployment is about.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum DeploymentWarningKind {
+    /// A warning of the compiler.
+    Program,
+    /// Input that only one of its workers can read.
+    OrderedInput,
+    /// A loss that the request has accepted with `keep_state=false`.
+    Loss,
+    #[serde(other)]
+    Other,
 }
 
 /// A replica of a pipeline and the worker it runs on.
@@ -140,7 +165,7 @@ pub struct RestoreTime {
 pub struct PipelineSpecView {
     pub name: String,
     pub replicas: u16,
-    /// The field by which records are partitioned among replicas.
+    /// Makes `replicas` a spelling of `workers`.
     pub partition_key: Option<String>,
     /// The preferred worker.
     pub worker_affinity: Option<String>,
@@ -190,6 +215,6 @@ pub struct RescaleRequest {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = REPLICAS))]
     pub replicas: Option<u16>,
-    /// The field by which records are partitioned among replicas.
+    /// Makes `replicas` a spelling of `workers`.
     pub partition_key: Option<String>,
 }

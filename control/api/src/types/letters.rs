@@ -138,9 +138,6 @@ pub struct ReplayRequest {
     // Coordinators accept any value here.
     #[schemars(with = "Option<serde_json::Value>")]
     pub entries: Option<Vec<Letter>>,
-    /// Workers only: every replica receives these `entries`, and keeps the records with its own keys.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub to_all_replicas: bool,
     /// Only this reason.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,

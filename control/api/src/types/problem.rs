@@ -182,6 +182,17 @@ impl Problem {
         )
     }
 
+    /// Reports what the merge of a pipeline's keyed replicas has lost.
+    pub fn merged(pipeline: &str, note: &str) -> Problem {
+        let to_do = "check the results of these keys and operators, or restore a backup";
+        Problem::new(
+            Check::InputGap,
+            format!("pipeline {pipeline} has an incomplete state"),
+            &format!(": {note}"),
+            to_do,
+        )
+    }
+
     /// Reports dead letters that a worker stores, although the running placement has not counted them.
     pub fn stored_letters(pipeline: &str, check: Check) -> Problem {
         let detail = match check {
@@ -237,21 +248,6 @@ impl Problem {
             format!("pipeline {pipeline} would lose its state with its zone"),
             &format!(": all confirmed copies are in {zone}"),
             "start a worker in another zone, or use an object store with --checkpoint-store",
-        )
-    }
-
-    /// No record received by a pipeline's replicas contains the partition key.
-    pub fn missing_partition_key(pipeline: &str, key: &str, records: u64) -> Problem {
-        let because = format!(": one replica has received all {records} so far");
-        let to_do = format!(
-            "choose a top-level field of the events or a field of the topic: set partition_key and apply, or run `rarog rescale \
-             {pipeline} --replicas N --partition-key FIELD`"
-        );
-        Problem::new(
-            Check::PartitionKey,
-            format!("no record of pipeline {pipeline} has its partition key {key}"),
-            &because,
-            to_do,
         )
     }
 

@@ -250,7 +250,7 @@ mod tests {
     use rarog_api::seams::real::TcpNet;
     use rarog_api::wire::PeerWorker;
     use rarog_model::ids::Uuid;
-    use tokio::sync::{Semaphore, watch};
+    use tokio::sync::watch;
 
     #[tokio::test]
     async fn returning_peer_receives_pending_checkpoint() {
@@ -270,7 +270,6 @@ mod tests {
             objects: ObjectStores::default(),
             http: HttpClient::new(Arc::new(TcpNet)),
             peers: others,
-            redistributing: Arc::new(Semaphore::new(1)),
         };
         let (_sender, messages) = mpsc::unbounded_channel();
         let mut replicator = ReplicatorLoop::new(ReplicatorParts { sources, rpc: Default::default() }, messages);

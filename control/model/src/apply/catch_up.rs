@@ -6,7 +6,7 @@
 use crate::apply::{applied_if, placements};
 use crate::command::{CommandOutcome, SeenPlacement};
 use crate::ids::{EpochNumber, PipelineKey, WorkerId};
-use crate::rescaling::first;
+use crate::lookup::first;
 use crate::state::{CheckpointId, ClusterState, CommittedCheckpoint};
 
 impl ClusterState {

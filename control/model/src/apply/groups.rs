@@ -3,7 +3,7 @@
 //! ```text
 //!   replace: same number of replicas ──> same incarnation, another program: a new epoch on the same worker
 //!            another number, or key ───> a new incarnation beside the old one, which retires when the new one is running;
-//!                                        with the state of the old one, if requested (model::rescaling)
+//!                                        in logs of 0.5.0, with the state of the old one if requested
 //!            no longer in the spec ────> removed, its sessions become tombstones
 //! ```
 //! Invariants: deployment is idempotent, so a pipeline never runs twice. Incarnation numbers are never reused within a
@@ -12,10 +12,10 @@
 use crate::apply::{placements, reports};
 use crate::command::{CommandOutcome, CommandRefusal, Deployment};
 use crate::ids::{PipelineKey, Uuid, WorkerId};
+use crate::lookup::first;
 use crate::names;
 use crate::placement::Occupancy;
 use crate::protocol::PREVIOUS_PROTOCOL;
-use crate::rescaling::first;
 use crate::spec::{GroupSpec, PipelineSpec};
 use crate::state::{ClusterState, PipelineGroup, PipelineState, ProgramFacts, Rescaling};
 use std::collections::{BTreeMap, BTreeSet};
@@ -312,7 +312,7 @@ pub(super) fn delete(state: &mut ClusterState, now_ms: u64, id: Uuid) -> Result<
 }
 
 /// Removes a pipeline, and turns its sessions into tombstones.
-fn remove(state: &mut ClusterState, now_ms: u64, key: &PipelineKey) {
+pub(super) fn remove(state: &mut ClusterState, now_ms: u64, key: &PipelineKey) {
     placements::end_all_of(state, now_ms, key, "the pipeline was removed");
     let owner = reports::owner(state, key);
     state.checkpoints.remove(key);

@@ -17,6 +17,7 @@ mod catch_up;
 mod checkpoints;
 mod connectors;
 mod groups;
+mod merge;
 mod placements;
 mod reports;
 mod secondaries;
@@ -76,6 +77,7 @@ fn change(state: &mut ClusterState, now_ms: u64, change: &Change) -> Result<Comm
         Change::RemoveConnector { name } => connectors::remove(state, name),
         Change::Deploy(deployment) => deploy(state, now_ms, deployment),
         Change::Retire { pipelines } => groups::retire(state, now_ms, pipelines),
+        Change::MergeReplicas { group, pipeline } => merge::merge_replicas(state, now_ms, *group, pipeline),
         Change::Delete { group } => groups::delete(state, now_ms, *group),
         Change::Place { moves } => placements::place(state, now_ms, moves),
         Change::Release { pipeline, seen, to, migration, reason } => {

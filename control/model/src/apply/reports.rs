@@ -7,7 +7,7 @@ use crate::apply::{applied_if, placements};
 use crate::command::{CommandOutcome, CommandRefusal};
 use crate::ids::{EpochNumber, PipelineKey, WorkerId};
 use crate::names;
-use crate::state::{ClientSession, ClusterState, LastRun, MigrationStatus, Phase, Tombstone};
+use crate::state::{ClientSession, ClusterState, LastRun, MERGE_NOTE, MigrationStatus, Phase, Tombstone};
 use std::collections::BTreeMap;
 
 /// The maximum number of sessions per pipeline.
@@ -31,6 +31,11 @@ pub(super) fn report(
     }
     let migration = placement.migration;
     let pending = state.pending(key).map(|(id, _)| id);
+    if let Some(note) = note.as_ref().filter(|note| note.contains(MERGE_NOTE))
+        && let Some(merge) = state.pipeline_mut(key).and_then(|pipeline| pipeline.merge.as_mut())
+    {
+        merge.note.get_or_insert_with(|| (note.clone(), now_ms));
+    }
     if matches!(phase, Phase::Running | Phase::Released | Phase::Stranded { .. }) {
         record_run(state, key, *phase != Phase::Running);
     }

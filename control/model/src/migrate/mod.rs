@@ -8,6 +8,7 @@
 
 mod commands;
 mod groups;
+mod replicas;
 mod state;
 #[cfg(test)]
 mod tests;

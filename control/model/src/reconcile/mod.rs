@@ -2,6 +2,7 @@
 //!
 //! ```text
 //!   workers     gone: unhealthy, and its pipelines moved, in one command; back: ready
+//!   merging     keyed replicas of earlier releases become one pipeline
 //!   retiring    old incarnations end when the new ones are running
 //!   migrations  aborted if the target is lost or the handover times out; back to the source
 //!   orphans     pipelines without a living worker get one, as soon as there is one
@@ -14,10 +15,10 @@
 //! the same observations yield no more.
 
 mod draining;
+mod merging;
 mod migrations;
 mod orphans;
 mod rebalance;
-mod rescaling;
 mod retiring;
 #[cfg(test)]
 mod tests;
@@ -60,7 +61,7 @@ pub fn reconcile(
     for _ in 0..ROUND_LIMIT_COUNT {
         let decided = pass.changes.len();
         workers::update_statuses(&mut pass);
-        rescaling::begin(&mut pass);
+        merging::merge(&mut pass);
         retiring::retire(&mut pass);
         migrations::settle(&mut pass);
         orphans::place(&mut pass);

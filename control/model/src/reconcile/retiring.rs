@@ -1,8 +1,7 @@
 //! Retires old incarnations of pipelines once the new ones are running.
 //!
 //! Both receive the messages published in the meantime, so records may be duplicated. The old sessions have
-//! [`RETIRE_AFTER_MS`] to drain. This does not apply to a state handover, in which the old replicas have already
-//! stopped.
+//! [`RETIRE_AFTER_MS`] to drain.
 
 use crate::command::Change;
 use crate::ids::PipelineKey;
@@ -29,17 +28,16 @@ fn ended(pass: &ReconcilePass<'_>, group: &PipelineGroup) -> Vec<PipelineKey> {
     let newest: BTreeMap<&str, u64> = group.pipelines.keys().map(|key| (&*key.name, key.incarnation)).collect();
     let is_newest = |key: &PipelineKey| newest.get(&*key.name) == Some(&key.incarnation);
     let pipelines = group.pipelines.iter();
-    let late = pipelines.filter(|(key, pipeline)| is_newest(key) && !has_run(pass, key, pipeline));
+    let late = pipelines.filter(|(key, pipeline)| is_newest(key) && !has_run(pass, pipeline));
     let late: BTreeSet<&str> = late.map(|(key, _)| &*key.name).collect();
     let keys = group.pipelines.keys();
     keys.filter(|key| !is_newest(key) && !late.contains(&*key.name)).cloned().collect()
 }
 
-/// Returns whether a replica is running and has done so for long enough. No delay is needed after a state handover.
-fn has_run(pass: &ReconcilePass<'_>, key: &PipelineKey, pipeline: &PipelineState) -> bool {
-    let retire_after_ms = if pass.state.rescaling_of(key).is_some() { 0 } else { RETIRE_AFTER_MS };
+/// Returns whether a replica is running and has done so for long enough.
+fn has_run(pass: &ReconcilePass<'_>, pipeline: &PipelineState) -> bool {
     let placement = pipeline.placement.as_ref();
     placement
         .filter(|it| it.phase == Phase::Running && pass.observed.is_alive(&it.worker))
-        .is_some_and(|it| it.since_ms + retire_after_ms <= pass.now_ms)
+        .is_some_and(|it| it.since_ms + RETIRE_AFTER_MS <= pass.now_ms)
 }

@@ -1,12 +1,13 @@
 //! One test per rule of `reconcile`. Each pass also asserts that a repeated pass changes nothing.
 
 use crate::command::{CommandRefusal, Deployment, NewCheckpoint};
-use crate::fixture::{Fixture, group, id, key, pipeline, worker};
+use crate::fixture::{Fixture, client, group, id, key, pipeline, worker};
+use crate::names::client_of;
 use crate::observations::Liveness;
-use crate::protocol::PREVIOUS_PROTOCOL;
+use crate::protocol::{PREVIOUS_PROTOCOL, PROTOCOL};
 use crate::reconcile::*;
 use crate::spec::PipelineSpec;
-use crate::state::{CheckpointId, MigrationStatus, Phase, ProgramFacts, WorkerStatus};
+use crate::state::{CheckpointId, MigrationStatus, Phase, Placement, ProgramFacts, WorkerStatus};
 
 /// A fixture with its observations.
 struct Cluster {
@@ -475,12 +476,12 @@ fn old_incarnation_retires_after_delay() {
     assert_eq!(cluster.pass(), [Change::Retire { pipelines: vec![key(1, "a", 0)] }]);
 }
 
-/// Rescales `a` with a state handover.
+/// Deploys `a` with keyed replicas and a state handover, as 0.5.0 does.
 fn rescale(cluster: &mut Cluster, replicas: u16) {
     let spec = group("g", vec![PipelineSpec { replicas, partition_key: Some("k".into()), ..pipeline("a") }]);
     let facts = [("a".into(), ProgramFacts { stateful: true, ..ProgramFacts::default() })].into();
     cluster.fixture.done(
-        Deployment { replace: true, rescaled: ["a".into()].into(), ..Deployment::new(id(9), spec, facts) }.into(),
+        Deployment { replace: true, rescaled: ["a".into()].into(), ..Deployment::new(id(1), spec, facts) }.into(),
     );
 }
 
@@ -488,98 +489,89 @@ fn of_incarnation(incarnation: u64, replica: u16) -> PipelineKey {
     PipelineKey { incarnation, ..key(1, "a", replica) }
 }
 
-#[test]
-fn rescale_orders_subscribe_release_and_start() {
-    let (mut cluster, old) = Cluster::stateful(3);
+/// Returns a stateful pipeline with two keyed replicas, each with a session and a checkpoint.
+fn keyed_replicas(workers: u32) -> Cluster {
+    let mut cluster = Cluster::of(workers, 0);
     rescale(&mut cluster, 2);
-    let [first, second] = [0, 1].map(|replica| of_incarnation(2, replica));
-    assert_eq!(cluster.fixture.placement(&old).epoch, 2, "it is to subscribe to the marker");
-    assert_eq!(cluster.pass(), [], "no new replica is placed before that");
-    cluster.fixture.report(&old, Phase::Running);
-    cluster.pass();
-    let is_placed =
-        |cluster: &Cluster, key| cluster.fixture.state.pipeline(key).is_some_and(|it| it.placement.is_some());
-    assert!(is_placed(&cluster, &second) && !is_placed(&cluster, &first), "the first one publishes the marker");
-    cluster.fixture.report(&second, Phase::Standby);
-    cluster.pass();
-    cluster.fixture.report(&first, Phase::Standby);
-    assert_eq!(cluster.pass(), [], "the old one has not ended");
-    cluster.fixture.report(&old, Phase::Released);
-    assert!(matches!(&cluster.pass()[..], [Change::Place { moves }] if moves.len() == 2));
-    assert_eq!(cluster.fixture.placement(&first).epoch, 2);
-    cluster.fixture.report(&first, Phase::Running);
-    assert_eq!(cluster.pass(), [], "the other one may need its state");
-    cluster.fixture.report(&second, Phase::Running);
-    assert_eq!(cluster.pass(), [Change::Retire { pipelines: vec![old] }]);
+    cluster.fixture.run_all();
+    for key in [0, 1].map(|replica| key(1, "a", replica)) {
+        let clients = [(format!("client-{}", key.replica), client("in"))].into();
+        cluster.fixture.done(Change::Clients { pipeline: key.clone(), epoch: 1, clients });
+        commit(&mut cluster, &key);
+    }
+    cluster
+}
+
+fn commit(cluster: &mut Cluster, key: &PipelineKey) {
+    let Placement { worker, instance, epoch, .. } = cluster.fixture.placement(key).clone();
+    let id = CheckpointId { epoch, chunk: 1 };
+    let checkpoints = vec![NewCheckpoint { pipeline: key.clone(), id, copies: vec![worker.clone()], bytes: 1 }];
+    cluster.fixture.done(Change::Checkpoints { worker, instance, checkpoints });
+}
+
+fn keys(cluster: &Cluster) -> Vec<PipelineKey> {
+    cluster.fixture.state.pipelines_in_order().into_iter().map(|(key, _)| key.clone()).collect()
 }
 
 #[test]
-fn rescale_waits_for_failed_predecessor() {
-    let (mut cluster, old) = Cluster::stateful(3);
-    rescale(&mut cluster, 2);
-    let new = of_incarnation(2, 1);
-    let failed = || Phase::Failed { reason: "it needs too much memory".into() };
-    // It may not have subscribed to the marker.
-    cluster.fixture.report(&old, failed());
+fn keyed_replicas_become_one_pipeline_on_workers() {
+    let mut cluster = keyed_replicas(2);
+    let [first, second] = [0, 1].map(|replica| key(1, "a", replica));
+    cluster.pass();
+    let state = &cluster.fixture.state;
+    assert_eq!((keys(&cluster), state.secondaries_of(&first).len()), (vec![first.clone()], 1));
+    let spec = state.spec_of(&first).expect("it is deployed");
+    assert_eq!((spec.replicas, spec.settings.parallelism.workers), (1, 2));
+    let removed: Vec<_> = state.tombstones.keys().map(|session| client_of(session)).collect();
+    assert_eq!(removed, ["client-1"], "the first replica's session is continued");
+    let merge = state.pending_merge(&first).expect("it has no state of its own");
+    assert_eq!((merge.replicas, &*merge.partition_key), (2, "k"));
+    assert!(state.is_being_merged(&second));
+
+    cluster.fixture.report(&first, Phase::Running);
+    assert!(cluster.fixture.state.is_being_merged(&second), "a restart needs its checkpoint");
+    commit(&mut cluster, &first);
+    assert!(!cluster.fixture.state.is_being_merged(&second) && cluster.fixture.state.pending_merge(&first).is_none());
+}
+
+#[test]
+fn merge_waits_for_all_coordinators_and_one_worker() {
+    let mut cluster = keyed_replicas(2);
+    cluster.fixture.state.protocol = PREVIOUS_PROTOCOL;
     assert_eq!(cluster.pass(), []);
-    assert_eq!(cluster.fixture.state.failed_predecessor(&new), Some((&old, "it needs too much memory")));
-    cluster.fixture.report(&old, Phase::Running);
+    cluster.fixture.state.protocol = PROTOCOL;
+    for worker in cluster.fixture.state.workers.values_mut() {
+        worker.protocol = PREVIOUS_PROTOCOL;
+    }
+    assert_eq!(cluster.pass(), []);
+    cluster.join(3, 3);
     cluster.pass();
-    cluster.fixture.report(&new, Phase::Standby);
-    cluster.fixture.report(&old, failed());
-    cluster.pass();
-    assert_eq!(cluster.fixture.placement(&new).phase, Phase::Standby, "what waits for the old one would be lost");
-    rescale(&mut cluster, 1);
-    assert_eq!(cluster.fixture.placement(&old).phase, Phase::Deploying, "it is tried again");
+    assert_eq!(cluster.fixture.workers_of(&keys(&cluster)), ["worker-3"]);
 }
 
 #[test]
-fn marker_waits_for_all_subscriptions() {
-    let (mut cluster, old) = Cluster::stateful(3);
-    rescale(&mut cluster, 2);
-    cluster.fixture.report(&old, Phase::Running);
-    cluster.pass();
-    let [first, second] = [0, 1].map(|replica| of_incarnation(2, replica));
-    let is_placed = |cluster: &Cluster| cluster.fixture.state.pipeline(&first).is_some_and(|it| it.placement.is_some());
-    for phase in
-        [Phase::Degraded { reason: "its broker is away".into() }, Phase::Failed { reason: "it lacks a secret".into() }]
-    {
-        cluster.fixture.report(&second, phase);
+fn unfinished_handover_resumes_from_the_replicas_that_have_all_keys() {
+    for (started, incarnation, replicas) in [(0, 1, 2), (2, 1, 2), (3, 2, 3)] {
+        let mut cluster = keyed_replicas(3);
+        rescale(&mut cluster, 3);
+        for replica in 0..started {
+            let pipeline = of_incarnation(2, replica);
+            let moves = vec![Relocation { pipeline: pipeline.clone(), seen: 0, to: Some(worker(1)), migration: None }];
+            cluster.fixture.done(Change::Place { moves });
+            commit(&mut cluster, &pipeline);
+        }
         cluster.pass();
-        assert!(!is_placed(&cluster), "the second one would never get what follows the marker");
-        assert_eq!(cluster.fixture.state.held_back_by(&first).map(|(by, _)| by), Some(&second));
+        let key = of_incarnation(incarnation, 0);
+        let state = &cluster.fixture.state;
+        assert_eq!(state.pending_merge(&key).map(|merge| merge.replicas), Some(replicas), "{started} have started");
+        assert_eq!((state.secondaries_of(&key).len(), keys(&cluster)), (2, vec![key]));
     }
-    cluster.fixture.report(&second, Phase::Standby);
-    cluster.pass();
-    assert!(is_placed(&cluster));
-}
-
-#[test]
-fn failed_replica_blocks_next_rescale() {
-    let (mut cluster, old) = Cluster::stateful(3);
-    rescale(&mut cluster, 2);
-    cluster.fixture.report(&old, Phase::Running);
-    cluster.pass();
-    let [first, second] = [0, 1].map(|replica| of_incarnation(2, replica));
-    for replica in [&second, &first] {
-        cluster.fixture.report(replica, Phase::Standby);
-        cluster.pass();
-    }
-    cluster.fixture.report(&old, Phase::Released);
-    cluster.pass();
-    cluster.fixture.report(&first, Phase::Running);
-    let failed = || Phase::Failed { reason: "it lacks a secret".into() };
-    cluster.fixture.report(&second, failed());
-    rescale(&mut cluster, 1);
-    let newest = of_incarnation(3, 0);
-    cluster.fixture.report(&second, failed());
-    assert!(!cluster.fixture.state.has_predecessors_states(&newest), "half of the keys are with the oldest one");
-    assert_eq!(cluster.fixture.state.failed_predecessor(&newest), Some((&second, "it lacks a secret")));
 }
 
 #[test]
 fn unstarted_rescale_is_replaced_or_reverted() {
     let (mut cluster, old) = Cluster::stateful(3);
+    cluster.fixture.state.protocol = PREVIOUS_PROTOCOL;
     rescale(&mut cluster, 2);
     cluster.fixture.report(&old, Phase::Running);
     cluster.pass();

@@ -147,8 +147,9 @@ impl WorkerRequests {
         let reading = self.consensus.read(Duration::from_millis(OWNER_MS));
         self.work.push(Box::pin(async move {
             let Some(state) = reading.await else { return RequestOutcome::Answer(unknown) };
-            let (known, gone): (Vec<_>, _) =
-                pipelines.into_iter().partition(|key| state.pipeline(&key.whole()).is_some());
+            let (known, gone): (Vec<_>, _) = pipelines
+                .into_iter()
+                .partition(|key| state.pipeline(&key.whole()).is_some() || state.is_being_merged(key));
             let checkpoints = known.iter().filter_map(|key| Some((key, state.checkpoints.get(key)?)));
             let elsewhere = checkpoints.clone().filter(|(_, committed)| !committed.copies.contains(&worker));
             RequestOutcome::Answer(ToAgent::Gone {

@@ -184,7 +184,9 @@ fn check_users(
                 (Ok(_), Err(problems)) => {
                     Some(problems.into_iter().find(|of| of.is_error()).map(|of| of.message).unwrap_or_default())
                 }
-                (Ok(_), Ok(program)) if pipeline.replicas > 1 => program.single_replica_reason(),
+                (Ok(_), Ok(program)) if pipeline.replicas > 1 && pipeline.partition_key.is_none() => {
+                    program.single_replica_reason()
+                }
                 _ => None,
             };
             if let Some(reason) = reason {

@@ -1,11 +1,11 @@
 //! Chooses the pipeline replicas that receive an injected event.
 //!
 //! The first route that matches the event type selects the pipeline; the default is the group's first one. If that
-//! pipeline does not read the type, the event goes to those that do. The replica is chosen by key, or else round-robin.
-//! A table row goes to every replica of every pipeline that has the table.
+//! pipeline does not read the type, the event goes to those that do. Replicas take turns.
+//! A table row goes to every pipeline that has the table.
 
 use super::RestContext;
-use super::views::{newest, placement};
+use super::views::{as_replicas, newest, placement};
 use rarog_api::error::ApiError;
 use rarog_api::injection::{KnownTypes, read_inputs};
 use rarog_api::types::{InjectedEvent, PipelineStatus, PlacementView};
@@ -66,8 +66,8 @@ impl<'a> EventRouter<'a> {
             None if with(TypeUse::TablesOnly).next().is_some() => Vec::new(),
             Some(TypeUse::Declared) | None => vec![routed],
         };
-        let of_tables = with(TypeUse::TablesOnly).flat_map(|name| active_replicas(self.group, self.state, name));
-        let replicas = pipelines.into_iter().map(|name| self.replica(name, event)).chain(of_tables.map(Ok));
+        let of_tables = with(TypeUse::TablesOnly).flat_map(|name| active_replicas(self.group, name));
+        let replicas = pipelines.into_iter().map(|name| self.replica(name)).chain(of_tables.map(Ok));
         let now_ms = self.rest.clock.now_ms();
         let receiver = |(key, pipeline): (_, &PipelineState)| {
             let view = placement(key, pipeline, self.state, now_ms);
@@ -87,15 +87,29 @@ impl<'a> EventRouter<'a> {
         })
     }
 
-    fn replica(&self, name: &str, event: &InjectedEvent) -> Result<(&'a PipelineKey, &'a PipelineState), ApiError> {
-        let replicas = active_replicas(self.group, self.state, name);
-        let number = replicas.first().filter(|(_, pipeline)| pipeline.replicas > 1).map_or(0, |(key, pipeline)| {
-            let any = || self.rest.next_turn() % u64::from(pipeline.replicas);
-            let of_key = self.rest.compiler.replica(self.state, key, Some(&event.event_type), &event.fields);
-            of_key.unwrap_or_else(|| u16::try_from(any()).expect("it is less than the number of replicas"))
-        });
-        let wanted = replicas.into_iter().find(|(key, _)| key.replica == number);
-        wanted.ok_or_else(|| ApiError::routing(format!("pipeline {name} has no replicas")))
+    fn replica(&self, name: &str) -> Result<(&'a PipelineKey, &'a PipelineState), ApiError> {
+        match active_replicas(self.group, name)[..] {
+            [] => Err(ApiError::routing(format!("pipeline {name} has no replicas"))),
+            [only] => Ok(only),
+            ref replicas => Ok(replicas[(self.rest.next_turn() % replicas.len() as u64) as usize]),
+        }
+    }
+
+    /// Returns the worker of a pipeline with a partition key that holds the key of an event, under its name in the topology.
+    pub(super) fn key_owner(&self, pipeline: &str, event: &InjectedEvent) -> Option<PlacementView> {
+        let spec = self.group.spec.pipeline(pipeline)?;
+        let field = spec.partition_key.as_deref()?;
+        let plan = &self.rest.compiler.compile(&spec.source, &self.state.connectors).ok()?.plan;
+        let owner = (self.rest.compiler.rules.key_owner)(
+            plan,
+            field,
+            &event.event_type,
+            &event.fields,
+            spec.settings.parallelism,
+        );
+        let (key, replica) = active_replicas(self.group, pipeline).pop()?;
+        let placement = placement(key, replica, self.state, self.rest.clock.now_ms());
+        as_replicas(placement, self.group, self.state).into_iter().nth(owner.into())
     }
 }
 
@@ -110,15 +124,9 @@ fn running(placement: PlacementView) -> Result<PlacementView, ApiError> {
     Err(ApiError::routing(format!("pipeline {name} is {status}{reason}")))
 }
 
-/// Returns the replicas that process records: the newest ones, unless they are waiting for their predecessors.
-pub(super) fn active_replicas<'s>(
-    group: &'s PipelineGroup,
-    state: &'s ClusterState,
-    name: &str,
-) -> Vec<(&'s PipelineKey, &'s PipelineState)> {
-    let newest: Vec<_> = newest(group).filter(|(key, _)| *key.name == *name).collect();
-    let waiting = newest.first().filter(|(key, _)| !state.has_predecessors_states(key));
-    waiting.map_or(newest.clone(), |(key, _)| state.predecessors(key))
+/// Returns the newest replicas of a pipeline.
+pub(super) fn active_replicas<'s>(group: &'s PipelineGroup, name: &str) -> Vec<(&'s PipelineKey, &'s PipelineState)> {
+    newest(group).filter(|(key, _)| *key.name == *name).collect()
 }
 
 /// Returns the pipeline that an event type is routed to.

@@ -10,7 +10,8 @@ use super::audit::AuditDetail;
 use super::losses::ClusterEdit;
 use super::restore_times::RestoreTimes;
 use super::views::{group_view, is_settled, with_reports, without_secrets};
-use super::{RestContext, RestState, connectors, json_response, ok, settings, staleness};
+use super::{RestContext, RestState, connectors, json_response, ok, settings, staleness, warnings};
+use crate::compile::AWAITS_MERGE;
 use crate::coordinator::limits::{DEPLOY_TIMEOUT, GROUPS, WRITE_TIMEOUT, check_group};
 use crate::raft::SubmitError;
 use axum::Extension;
@@ -20,14 +21,14 @@ use axum::response::Response;
 use rarog_api::error::ApiError;
 use rarog_api::extract::{JsonBody, PathParams, QueryParams};
 use rarog_api::page::Page;
-use rarog_api::types::{DeployOptions, DiagnosticView, GroupList, TornDown};
+use rarog_api::types::{DeployOptions, DiagnosticView, GroupList, GroupView, TornDown};
 use rarog_model::command::{Change, CommandOutcome, Deployment, DeploymentExtras};
 use rarog_model::group_request::GroupRequest;
 use rarog_model::ids::Uuid;
-use rarog_model::rescaling::first;
-use rarog_model::spec::{GroupSpec, PipelineSpec};
+use rarog_model::lookup::first;
+use rarog_model::spec::GroupSpec;
 use rarog_model::state::{ClusterState, Phase, PipelineGroup, ProgramFacts, WorkerRecord};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::time::{Instant, timeout};
 
@@ -124,7 +125,7 @@ pub(super) async fn deploy(
 pub(super) async fn deploy_with(
     rest: &RestContext,
     state: Arc<ClusterState>,
-    request: GroupRequest,
+    mut request: GroupRequest,
     options: DeployOptions,
     mut extras: DeploymentExtras,
 ) -> Result<Response, ApiError> {
@@ -137,7 +138,17 @@ pub(super) async fn deploy_with(
         state = Arc::new(connectors::with_connectors(&rest.compiler, &before, &spec.name, &extras.connectors)?);
     }
     let facts = compile(rest, &state, &spec).await?;
+    for pipeline in &mut request.pipelines {
+        pipeline.resolve_replicas(&facts[&pipeline.name]);
+    }
     let existing = state.group_named(&spec.name);
+    if let Some(key) = existing.and_then(|(_, group)| group.pipelines.keys().find(|key| state.awaits_merge(key))) {
+        return Err(ApiError::new(
+            StatusCode::CONFLICT,
+            "not_accepted",
+            format!("pipeline {}: {AWAITS_MERGE}", key.name),
+        ));
+    }
     let request = match existing {
         Some((id, _)) => settings::keeping_scaled(request, &state, id).keeping(|name| state.settings_of(id, name)),
         None => request,
@@ -145,7 +156,7 @@ pub(super) async fn deploy_with(
     let spec = request.spec();
     settings::check(rest, &state, &spec)?;
     let is_new = existing.is_none();
-    let mut rescaled = BTreeSet::new();
+    let mut warnings = warnings::of_programs(rest, &state, &spec);
     if let Some((id, group)) = existing {
         let is_owned = extras.resource.is_none() || group.resource == extras.resource;
         if group.spec == spec && extras.connectors.is_empty() && is_owned {
@@ -153,19 +164,16 @@ pub(super) async fn deploy_with(
             if staleness::is_stale() {
                 return Err(SubmitError::NoLeader.into());
             }
-            let mut response = ok(group_view(id, group, &state, rest.clock.now_ms()));
+            let mut response =
+                ok(GroupView { deployment_warnings: warnings, ..group_view(id, group, &state, rest.clock.now_ms()) });
             response.extensions_mut().insert(AuditDetail::Unchanged);
             return Ok(response);
-        }
-        if options.replace {
-            rescaled = self::rescaled(&state, &spec, &facts);
-            settings::check_paused(&spec, &rescaled)?;
         }
     }
     // A group that is not replaced is rejected as a conflict.
     if is_new || options.replace {
-        let edit = ClusterEdit { before: &before, after: &state, group: Some((&spec, &rescaled)) };
-        edit.check_losses(rest, options.keep_state)?;
+        let edit = ClusterEdit { before: &before, after: &state, group: Some(&spec) };
+        warnings.extend(edit.check_losses(rest, options.keep_state)?);
     }
     let is_ready = state.workers.values().any(WorkerRecord::accepts_pipelines);
     if is_new {
@@ -186,8 +194,7 @@ pub(super) async fn deploy_with(
     let id = rest.new_id();
     let seen = Some(existing.map_or(0, |(_, group)| group.revision));
     let changed: Vec<String> = extras.connectors.iter().map(|spec| spec.name.clone()).collect();
-    let deployment =
-        Deployment { id, spec, facts, replace: options.replace, seen, rescaled, routes_records: true, extras };
+    let deployment = Deployment { replace: options.replace, seen, extras, ..Deployment::new(id, spec, facts) };
     let outcome = rest.submit(deployment.into()).await;
     rest.counters.deployed(outcome.is_ok(), count, started.elapsed());
     let CommandOutcome::Group { id, .. } = outcome? else {
@@ -199,23 +206,10 @@ pub(super) async fn deploy_with(
         return Err(roll_back(rest, &before, id, &state, &changed, &why).await);
     }
     let group = state.groups.get(&id).ok_or_else(|| ApiError::no_group(&id.to_string()))?;
-    let view = group_view(id, group, &state, rest.clock.now_ms());
+    let view = GroupView { deployment_warnings: warnings, ..group_view(id, group, &state, rest.clock.now_ms()) };
     let of_connectors: String = changed.iter().map(|name| format!(", connector {name}")).collect();
     let detail = format!("group {}, revision {}{of_connectors}", view.name, view.revision);
     Ok(AuditDetail::attach(detail, json_response(if is_new { StatusCode::CREATED } else { StatusCode::OK }, view)))
-}
-
-/// Returns the stateful pipelines whose replica count or partition key changes. In-memory pipelines are excluded, because
-/// they have no checkpoint to resume from.
-fn rescaled(state: &ClusterState, spec: &GroupSpec, facts: &BTreeMap<Arc<str>, ProgramFacts>) -> BTreeSet<Arc<str>> {
-    let Some((_, group)) = state.group_named(&spec.name) else { return BTreeSet::new() };
-    let is_rescaled = |new: &&PipelineSpec| {
-        let Some(old) = group.spec.pipeline(&new.name) else { return false };
-        let keeps_state = |facts: &BTreeMap<Arc<str>, ProgramFacts>| facts.get(&new.name).is_some_and(|it| it.stateful);
-        let is_in_memory = old.settings.is_in_memory() || new.settings.is_in_memory();
-        !old.divides_like(new) && keeps_state(facts) && keeps_state(&group.facts) && !is_in_memory
-    };
-    spec.pipelines.iter().filter(is_rescaled).map(|pipeline| pipeline.name.clone()).collect()
 }
 
 /// Waits up to the write timeout until this coordinator is part of a formed cluster, and returns the state.
@@ -232,7 +226,7 @@ async fn formed(rest: &RestContext, state: Arc<ClusterState>) -> Result<Arc<Clus
 }
 
 /// Returns the name and error of a previously running pipeline whose new program, changed `connectors` or new
-/// keyless replicas failed to start.
+/// replicas failed to start.
 fn failed_start(
     before: &ClusterState,
     now: &ClusterState,
@@ -249,8 +243,7 @@ fn failed_start(
         let Phase::Failed { reason } = &placement.phase else { return None };
         let has_run = pipeline.last_run.as_ref().is_some_and(|run| run.epoch == placement.epoch);
         let incarnation = old.incarnation_of(&key.name)?;
-        let is_newly_shared =
-            key.incarnation > incarnation && pipeline.replicas > 1 && now.partition_key(key).is_none();
+        let is_newly_shared = key.incarnation > incarnation && pipeline.replicas > 1;
         let former = if is_newly_shared { first(key, incarnation) } else { key.clone() };
         let ran = !matches!(old.pipelines.get(&former)?.placement.as_ref()?.phase, Phase::Failed { .. });
         let uses = |name| now.facts_of(key).is_some_and(|facts| facts.connectors.contains(name));
@@ -274,21 +267,15 @@ async fn roll_back(
         return failed("the group no longer exists");
     };
     let is_ours = rest.state().groups.get(&id).is_some_and(|group| group.revision == new.revision);
-    // Other pipelines of the group may have been rescaled, and their new replicas now hold the state.
-    let rescaled = rescaled(now, &old.spec, &old.facts);
     let deployment = Deployment {
-        id,
         seen: Some(new.revision),
-        spec: old.spec.clone(),
-        facts: old.facts.clone(),
         replace: true,
-        routes_records: true,
-        rescaled,
         extras: DeploymentExtras {
             connectors: connectors.iter().filter_map(|name| Some(before.connectors.get(name)?.spec.clone())).collect(),
             obsolete: connectors.iter().filter(|name| !before.connectors.contains_key(*name)).cloned().collect(),
             ..DeploymentExtras::default()
         },
+        ..Deployment::new(id, old.spec.clone(), old.facts.clone())
     };
     if is_ours && rest.submit(deployment.into()).await.is_ok() {
         settled(rest, id).await;
@@ -328,15 +315,6 @@ async fn compile(
     for pipeline in &spec.pipelines {
         match rest.compiler.admit(&pipeline.source, &state.connectors) {
             Ok(program) => {
-                if let Some(why) = program.single_replica_reason().filter(|_| pipeline.replicas > 1) {
-                    return Err(ApiError::invalid(format!("pipeline {}: {why}", pipeline.name)));
-                }
-                if program.stateful && pipeline.replicas > 1 && pipeline.partition_key.is_none() {
-                    return Err(ApiError::invalid(format!(
-                        "pipeline {} is stateful and has {} replicas: set partition_key, so that related events reach the same replica",
-                        pipeline.name, pipeline.replicas
-                    )));
-                }
                 let connectors = program.connectors.keys().cloned().collect();
                 facts.insert(pipeline.name.clone(), ProgramFacts { stateful: program.stateful, connectors });
             }

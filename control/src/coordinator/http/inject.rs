@@ -50,13 +50,18 @@ pub(super) async fn inject(
     let state = rest.read().await;
     let router = EventRouter::new(&rest, groups::find_unpaused(&state, &id)?, &state);
     let parsed = request.events(rest.compiler.rules.split_body, &router.known)?.require_any()?;
+    let first_event = parsed.events.first().map(|(_, event)| event.clone());
     let mut delivery = EventDelivery::new(&rest, &state, &request.headers, parsed.count == 1);
     let failed = delivery.run(&router, parsed).await?;
     let EventDelivery { receivers, outputs, report, .. } = delivery;
     let first = receivers.first().ok_or_else(|| ApiError::routing("no pipeline accepts events"))?;
+    let (routed_to, worker_id) = match first_event.and_then(|event| router.key_owner(&first.pipeline, &event)) {
+        Some(owner) => (owner.pipeline_name, owner.worker_id),
+        None => (first.pipeline.clone(), first.worker_id.clone()),
+    };
     let routed = EventRouted {
-        routed_to: first.pipeline.clone(),
-        worker_id: first.worker_id.clone(),
+        routed_to,
+        worker_id,
         worker_response: EventAccepted { accepted: failed == 0, output_events: outputs, report: Default::default() },
         receivers,
         report,

@@ -6,8 +6,8 @@
 use super::event_router::active_replicas;
 use super::views::{newest, placement};
 use super::worker_call::{WorkerCall, parse_response};
-use super::{RestContext, RestState, groups, json_response, letter_routing};
-use crate::worker::letters::{is_retried, lock_replay};
+use super::{RestContext, RestState, groups, json_response};
+use crate::worker::letters::lock_replay;
 use axum::extract::State;
 use axum::http::{HeaderMap, Method, StatusCode};
 use axum::response::Response;
@@ -18,8 +18,7 @@ use rarog_api::error::ApiError;
 use rarog_api::extract::{OptionalJsonBody, PathParams, QueryParams};
 use rarog_api::limits::PAGE_DEFAULT;
 use rarog_api::types::{
-    Letter, LetterList, LetterOwners, LettersCleared, PipelineStatus, ReplayRequest, Replayed, Selection, SilentWorker,
-    UNDELIVERABLE, WorkerLetters,
+    Letter, LetterList, LetterOwners, LettersCleared, ReplayRequest, Replayed, Selection, SilentWorker, WorkerLetters,
 };
 use rarog_model::ids::{PipelineKey, Uuid, WorkerId};
 use rarog_model::state::{ClusterState, WorkerRecord, WorkerStatus};
@@ -136,41 +135,15 @@ impl DlqQuery {
         Ok(named?.into_iter().chain(removed?).collect())
     }
 
-    /// Replays one replica's dead letters to their current owners. Returns how many were dead-lettered again.
-    async fn send(&self, writer: u16, mut letters: Vec<Letter>) -> Result<u64, ApiError> {
+    /// Replays one replica's dead letters. Returns how many were dead-lettered again.
+    async fn send(&self, writer: u16, letters: Vec<Letter>) -> Result<u64, ApiError> {
         let key = &self.first.0;
-        let state = &*self.state;
-        let replicas = active_replicas(&state.groups[&key.group], state, &key.name);
-        let now_ms = self.rest.clock.now_ms();
-        let placements: Vec<_> = replicas.iter().map(|(key, it)| placement(key, it, state, now_ms)).collect();
-        let are_inputs = letters.iter().all(|letter| letter.reason != UNDELIVERABLE);
-        let to_all_replicas = are_inputs && replicas.len() > 1 && state.routes_records(replicas[0].0);
-        // These have passed the routing already.
-        let of_lookups: Vec<Letter> = letters.extract_if(.., |letter| is_retried(&letter.reason)).collect();
-        let mut parts: Vec<(usize, Vec<Letter>)> = if to_all_replicas {
-            // During a rescale, a worker would route them by the previous replicas.
-            if let Some(away) = placements.iter().find(|it| it.status != PipelineStatus::Running) {
-                let message =
-                    format!("replica {} is {}: replay when all replicas are running", away.pipeline_name, away.status);
-                return Err(ApiError::new(StatusCode::CONFLICT, "not_accepted", message));
-            }
-            // Each replica keeps its own records. The writer goes last, because it usually owns them all, and a retry
-            // after a failure would repeat them.
-            (1..=replicas.len()).map(|step| ((usize::from(writer) + step) % replicas.len(), letters.clone())).collect()
-        } else {
-            letter_routing::divide(&self.rest, state, &replicas, writer, letters).into_iter().collect()
-        };
-        parts.push((usize::from(writer) % replicas.len(), of_lookups));
-        parts.retain(|(_, letters)| !letters.is_empty());
-        let mut dead_again = 0;
-        for (index, letters) in parts {
-            let request = ReplayRequest { entries: Some(letters), to_all_replicas, ..ReplayRequest::default() };
-            let path = dlq_path(replicas[index].1.id, "/replay");
-            let body = json!(request).to_string().into();
-            let sent: Replayed = self.call(&placements[index].worker_id, Method::POST, &path, body).await?;
-            dead_again += sent.dead_again;
-        }
-        Ok(dead_again)
+        let replicas = active_replicas(&self.state.groups[&key.group], &key.name);
+        let (key, pipeline) = replicas[usize::from(writer) % replicas.len()];
+        let worker = placement(key, pipeline, &self.state, self.rest.clock.now_ms()).worker_id;
+        let body = json!(ReplayRequest { entries: Some(letters), ..ReplayRequest::default() }).to_string().into();
+        let sent: Replayed = self.call(&worker, Method::POST, &dlq_path(pipeline.id, "/replay"), body).await?;
+        Ok(sent.dead_again)
     }
 
     /// Returns the worker of the first selected replica, or of replica 0 if that one was removed.

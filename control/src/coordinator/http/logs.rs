@@ -124,7 +124,7 @@ async fn follow(rest: &Arc<RestContext>, group: String, name: String, what: &str
 
 fn active_incarnation(state: &ClusterState, group: &str, name: &str) -> Option<u64> {
     let (_, group) = groups::find(state, group).ok()?;
-    Some(active_replicas(group, state, name.split('#').next()?).first()?.0.incarnation)
+    Some(active_replicas(group, name.split('#').next()?).first()?.0.incarnation)
 }
 
 impl WorkerStream {

@@ -6,24 +6,25 @@ use super::settings::program;
 use axum::http::StatusCode;
 use rarog_api::error::ApiError;
 use rarog_api::state_changes::{self, EditAccount};
+use rarog_api::types::{DeploymentWarning, DeploymentWarningKind};
 use rarog_lang::plan::Plan;
 use rarog_model::settings::StateSetting;
 use rarog_model::spec::{GroupSpec, PipelineSpec};
 use rarog_model::state::{ClusterState, PipelineGroup};
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 pub(super) struct ClusterEdit<'e> {
     pub before: &'e ClusterState,
     /// `before` with the edit's connectors.
     pub after: &'e ClusterState,
-    /// The group that it deploys, and the pipelines whose new replicas inherit the state of the previous ones.
-    pub group: Option<(&'e GroupSpec, &'e BTreeSet<Arc<str>>)>,
+    /// The group that it deploys.
+    pub group: Option<&'e GroupSpec>,
 }
 
 impl ClusterEdit<'_> {
-    /// Pipelines whose state is or becomes `required` are checked even without `keep_state`.
-    pub fn check_losses(&self, rest: &RestContext, keep_state: bool) -> Result<(), ApiError> {
+    /// Returns the losses that are accepted. Those of pipelines whose state is or becomes `required` never are.
+    pub fn check_losses(&self, rest: &RestContext, keep_state: bool) -> Result<Vec<DeploymentWarning>, ApiError> {
+        let mut accepted = Vec::new();
         let mut lost = String::new();
         let mut is_required = false;
         for group in self.before.groups.values() {
@@ -33,17 +34,22 @@ impl ClusterEdit<'_> {
                 let state = new.unwrap_or(old).settings.state;
                 let is_same = new.is_some_and(|new| *old == PipelineSpec { settings: old.settings, ..new.clone() });
                 let is_edited = !is_same || self.changes_connector_of(group, &old.name);
-                if !is_edited || !keep_state && state != StateSetting::Required {
+                if !is_edited {
                     continue;
                 }
                 for loss in self.account(rest, group, old, new).losses() {
+                    if !keep_state && state != StateSetting::Required {
+                        let pipeline = old.name.to_string();
+                        accepted.push(DeploymentWarning { pipeline, kind: DeploymentWarningKind::Loss, message: loss });
+                        continue;
+                    }
                     lost += &format!("\n  {}/{}: {loss}", group.spec.name, old.name);
                     is_required |= state == StateSetting::Required;
                 }
             }
         }
         if lost.is_empty() {
-            return Ok(());
+            return Ok(accepted);
         }
         let (code, hint) = if is_required {
             ("state_required", "state is set to required; first deploy with state set to checkpointed")
@@ -55,7 +61,7 @@ impl ClusterEdit<'_> {
     }
 
     fn request_for(&self, group: &PipelineGroup) -> Option<&GroupSpec> {
-        self.group.map(|(request, _)| request).filter(|request| request.name == group.spec.name)
+        self.group.filter(|request| request.name == group.spec.name)
     }
 
     fn changes_connector_of(&self, group: &PipelineGroup, pipeline: &str) -> bool {
@@ -86,8 +92,7 @@ impl ClusterEdit<'_> {
             return EditAccount::of_removal(&old_plan, added.iter().map(|plan| &**plan), held);
         };
         let new_plan = plan(new);
-        let inherits_state = self.group.is_some_and(|(_, rescaled)| rescaled.contains(&old.name));
-        let operators = state_changes::of_pipeline(old, &old_plan, new, &new_plan, inherits_state);
+        let operators = state_changes::of_program(&old_plan, &new_plan);
         EditAccount::of_change(&old_plan, &new_plan, operators, held)
     }
 }

@@ -17,7 +17,6 @@ mod groups;
 mod health;
 mod history;
 mod inject;
-mod letter_routing;
 mod letters;
 mod logs;
 mod losses;
@@ -40,6 +39,7 @@ mod summary;
 mod tables;
 mod topology;
 mod views;
+mod warnings;
 mod worker_call;
 mod workers;
 

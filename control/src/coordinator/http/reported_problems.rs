@@ -10,7 +10,6 @@ use rarog_api::types::{Check, Findings, PipelineSpread, PlacementView, Problem};
 use rarog_api::wire::PipelineMetrics;
 use rarog_copies::{COPIES, FALLBACK_NOTE};
 use rarog_model::ids::{PipelineKey, WorkerId};
-use rarog_model::spec::PipelineSpec;
 use rarog_model::state::{ClusterState, PipelineGroup, PipelineState, WorkerStatus};
 use std::collections::BTreeSet;
 
@@ -110,6 +109,11 @@ pub(super) fn storage_findings(
     let mut problems = Vec::new();
     let mut warnings = letter_warnings(group, health);
     for (key, pipeline) in newest(group) {
+        if let Some((note, at_ms)) = pipeline.merge.as_ref().and_then(|merge| merge.note.as_ref())
+            && now_ms < at_ms + FALLBACK_MS
+        {
+            warnings.push(Problem::merged(&format!("{}/{}", group.spec.name, key.name), note));
+        }
         let Some((placement, checkpoint)) = pipeline.placement.as_ref().zip(state.checkpoints.get(key)) else {
             continue;
         };
@@ -147,7 +151,7 @@ pub(super) fn problems(group: &PipelineGroup, health: &ClusterHealth) -> Vec<Pro
         let why = spread(key, pipeline, health)?.shortage.as_ref()?;
         Some(Problem::missing_workers(&format!("{}/{}", group.spec.name, key.name), why))
     });
-    missing_workers.chain(missing_keys(group, health)).collect()
+    missing_workers.collect()
 }
 
 pub(super) fn spread<'h>(
@@ -173,17 +177,4 @@ pub(super) fn metrics<'h>(
 pub(super) fn held(group: &PipelineGroup, name: &str, health: &ClusterHealth) -> Option<HeldResults> {
     let replicas = newest(group).filter(|(key, _)| *key.name == *name);
     HeldResults::sum(replicas.map(|(key, pipeline)| metrics(key, pipeline, health)?.held.clone()))
-}
-
-fn missing_keys(group: &PipelineGroup, health: &ClusterHealth) -> Vec<Problem> {
-    let reported = |(key, pipeline)| metrics(key, pipeline, health).map(|it| it.load.records_without_key);
-    let problem = |spec: &PipelineSpec| {
-        let field = spec.effective_key()?;
-        let replicas = newest(group).filter(|(key, _)| key.name == spec.name);
-        // Every replica sees all records, but counts only since it was placed.
-        let counts: Vec<u64> = replicas.filter_map(reported).collect::<Option<_>>()?;
-        let records = counts.into_iter().max().filter(|records| *records > 0)?;
-        Some(Problem::missing_partition_key(&format!("{}/{}", group.spec.name, spec.name), field, records))
-    };
-    group.spec.pipelines.iter().filter_map(problem).collect()
 }

@@ -26,6 +26,9 @@ pub(super) async fn rescale(
     let PipelineRequest { replicas, partition_key, settings, .. } = pipeline;
     *replicas = scale.replicas.unwrap_or(*replicas);
     *partition_key = scale.partition_key.or(partition_key.take());
-    (settings.workers, settings.threads) = (scale.workers.or(settings.workers), scale.threads.or(settings.threads));
+    // The number of replicas replaces that of the workers, which it may stand for.
+    let workers = if scale.replicas.is_some() { Some(1) } else { settings.workers };
+    settings.workers = scale.workers.or(workers);
+    settings.threads = scale.threads.or(settings.threads);
     deploy(&rest, state, request, options.into()).await
 }

@@ -8,7 +8,6 @@ use rarog_model::group_request::{GroupRequest, PipelineRequest};
 use rarog_model::ids::Uuid;
 use rarog_model::spec::{GroupSpec, PipelineSpec};
 use rarog_model::state::ClusterState;
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// Checks each pipeline's settings against its program. All programs must compile.
@@ -17,6 +16,11 @@ pub(super) fn check(rest: &RestContext, state: &ClusterState, group: &GroupSpec)
         let PipelineSpec { name, settings, .. } = spec;
         let checked = settings.parallelism.check(spec.replicas);
         checked.map_err(|why| ApiError::invalid(format!("pipeline {name}: {why}")))?;
+        if spec.replicas > 1
+            && let Some(why) = program(rest, state, spec).and_then(|program| program.single_replica_reason())
+        {
+            return Err(ApiError::invalid(format!("pipeline {name}: {why}")));
+        }
         if !settings.is_in_memory() {
             continue;
         }
@@ -44,14 +48,6 @@ pub(super) fn keeping_scaled(mut request: GroupRequest, state: &ClusterState, id
         }
     }
     request
-}
-
-/// Replicas hand their state over at a marker in their input, which a paused pipeline does not read.
-pub(super) fn check_paused(group: &GroupSpec, rescaled: &BTreeSet<Arc<str>>) -> Result<(), ApiError> {
-    match group.pipelines.iter().find(|spec| spec.settings.is_paused && rescaled.contains(&spec.name)) {
-        None => Ok(()),
-        Some(spec) => Err(paused(&spec.name)),
-    }
 }
 
 pub(super) fn paused(pipeline: &str) -> ApiError {

@@ -47,7 +47,7 @@ pub(super) async fn rows(
     }
     let pipelines = known.iter().filter(|known| *known.table == name).filter_map(|known| known.pipeline.as_deref());
     let placements = pipelines
-        .flat_map(|pipeline| active_replicas(group, state, pipeline))
+        .flat_map(|pipeline| active_replicas(group, pipeline))
         .map(|(key, of)| placement(key, of, state, rest.clock.now_ms()))
         .filter(|of| replica.is_none_or(|name| of.pipeline_name == name));
     // A pipeline that is waiting for a connection can still serve its rows.

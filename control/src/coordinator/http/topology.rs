@@ -2,7 +2,7 @@
 
 use super::reported_problems::confirm_copies;
 use super::restore_times::RestoreTimes;
-use super::views::placements;
+use super::views::{as_replicas, placements};
 use super::worker_call::WorkerCall;
 use super::{RestState, groups, ok};
 use crate::coordinator::liveness_report::ClusterHealth;
@@ -35,6 +35,7 @@ fn of(state: &ClusterState, health: &ClusterHealth, now_ms: u64) -> ClusterTopol
         let mut placements = placements(group, state, now_ms);
         times.add(group, &mut placements);
         confirm_copies(group, state, health, &mut placements);
+        let placements: Vec<_> = placements.into_iter().flat_map(|it| as_replicas(it, group, state)).collect();
         for placement in &placements {
             for worker in placement.secondaries.iter().chain([&placement.worker_id]) {
                 on_worker.entry(worker.clone()).or_default().insert(name.clone());

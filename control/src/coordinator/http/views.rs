@@ -5,6 +5,7 @@
 
 use super::reported_problems::{confirm_copies, metrics, problems, spread, storage_findings};
 use super::restore_times::RestoreTimes;
+use crate::compile::AWAITS_MERGE;
 use crate::coordinator::liveness_report::ClusterHealth;
 use crate::overview::pipeline_findings;
 use rarog_api::auth::ApiKeys;
@@ -22,9 +23,6 @@ use rarog_model::state::{
 /// How long a pipeline may take to start on a new worker before it counts as degraded.
 const START_GRACE_MS: u64 = 5_000;
 
-/// A state handover between replicas that takes longer than this is probably stuck.
-const TAKEOVER_GRACE_MS: u64 = 15_000;
-
 /// Builds the view at the Unix time `now_ms`.
 pub(super) fn group_view(id: Uuid, group: &PipelineGroup, state: &ClusterState, now_ms: u64) -> GroupView {
     let placements = placements(group, state, now_ms);
@@ -40,6 +38,7 @@ pub(super) fn group_view(id: Uuid, group: &PipelineGroup, state: &ClusterState, 
         sources,
         revision: group.revision,
         findings: Findings::default(),
+        deployment_warnings: Vec::new(),
     }
 }
 
@@ -183,6 +182,22 @@ pub fn placement(key: &PipelineKey, pipeline: &PipelineState, state: &ClusterSta
     }
 }
 
+/// Lists the workers of a pipeline with a partition key as Varpulis lists replicas. If there are too few, some have several
+/// entries. Other pipelines have one entry.
+pub(super) fn as_replicas(placement: PlacementView, group: &PipelineGroup, state: &ClusterState) -> Vec<PlacementView> {
+    let keyed = group.spec.pipeline(&placement.pipeline_name).filter(|spec| spec.partition_key.is_some());
+    let Some(count @ 2..) = keyed.map(|spec| spec.settings.parallelism.workers) else { return vec![placement] };
+    let workers = [&placement.worker_id].into_iter().chain(&placement.secondaries).cycle();
+    let replica = |(number, worker): (u16, &String)| PlacementView {
+        pipeline_name: format!("{}#{number}", placement.pipeline_name),
+        worker_id: worker.clone(),
+        worker_address: state.workers.get(&WorkerId::new(worker)).map_or_else(String::new, |it| it.address.clone()),
+        secondaries: Vec::new(),
+        ..placement.clone()
+    };
+    (0..count).zip(workers).map(replica).collect()
+}
+
 /// Returns the Unix time at which a pipeline entered this status, or `None` if it never ran.
 pub fn since_ms(pipeline: &PipelineState, status: PipelineStatus, state: &ClusterState) -> Option<u64> {
     let placement = pipeline.placement.as_ref()?;
@@ -197,27 +212,8 @@ pub fn pipeline_status<'s>(
     state: &ClusterState,
     now_ms: u64,
 ) -> (Option<&'s WorkerId>, PipelineStatus, Option<String>) {
-    let waits = pipeline.placement.as_ref().is_none_or(|placement| placement.phase == Phase::Standby);
-    if let Some((failed, why)) = state.failed_predecessor(key).filter(|_| waits) {
-        let message = format!(
-            "waiting for previous replica {}, which failed before it had processed all its messages: {why}; \
-             restore the previous number of replicas and fix that failure",
-            failed.replica
-        );
-        return (
-            pipeline.placement.as_ref().map(|placement| &placement.worker),
-            PipelineStatus::Degraded,
-            Some(message),
-        );
-    }
     let Some(placement) = &pipeline.placement else {
-        if !state.is_held_back(key) {
-            return (None, PipelineStatus::Degraded, Some("no worker can run it".into()));
-        }
-        let Some((other, why)) = state.held_back_by(key) else { return (None, PipelineStatus::Deploying, None) };
-        let which = if other.incarnation == key.incarnation { "replica" } else { "previous replica" };
-        let message = format!("waiting for {which} {}: {why}", other.replica);
-        return (None, PipelineStatus::Degraded, Some(message));
+        return (None, PipelineStatus::Degraded, Some("no worker can run it".into()));
     };
     let here = Some(&placement.worker);
     if let Some(why) = state.fatal_failure(key) {
@@ -256,12 +252,8 @@ pub fn pipeline_status<'s>(
             (here, PipelineStatus::Degraded, Some(message))
         }
         (Phase::Deploying, Some(old)) => (Some(old), PipelineStatus::Moving, None),
-        (Phase::Standby, _) if now_ms.saturating_sub(placement.since_ms) > TAKEOVER_GRACE_MS => {
-            let message = "waiting for the previous replicas to stop, which they do when they receive a message on \
-             rarog/marker/#: if the broker denies access to that topic, grant it";
-            (here, PipelineStatus::Degraded, Some(message.into()))
-        }
-        (Phase::Deploying, None) | (Phase::Standby, _) => (here, PipelineStatus::Deploying, None),
+        (Phase::Deploying, None) => (here, PipelineStatus::Deploying, None),
+        (Phase::Standby, _) => (here, PipelineStatus::Degraded, Some(AWAITS_MERGE.into())),
     }
 }
 

@@ -41,7 +41,6 @@ mod recipe;
 mod record_key;
 mod recorded;
 mod repeated_hour;
-mod router;
 mod row_builder;
 mod scan;
 mod schema_row;
@@ -73,7 +72,6 @@ pub use rarog_columns::json::token::JSON_DEPTH;
 pub use reading::{TopicReading, TopicReadings};
 pub use record_key::RecordKey;
 pub use recorded::{RecordedMessage, TranslatedRecord};
-pub use router::{RecordRouter, ReplicaPartition, RoutedRecords, replica_of_key};
 #[cfg(all(feature = "avro", feature = "protobuf"))]
 pub use text_chunk::{
     OffsetMapper, RecordSource, SourceFile, TEXT_CHUNK_BYTES, TextChunk, TextForm, TextSyntax, chunk_bytes,

@@ -380,13 +380,6 @@ impl TopicReadings {
         self.reading(numbered.collect(), Some(topic), retained)
     }
 
-    /// Returns the value that these subscriptions capture from `topic` for `field`.
-    pub fn topic_field<'t>(&self, subscriptions: &[u32], topic: &'t str, field: &str) -> Option<&'t str> {
-        let patterns = subscriptions.iter().filter_map(|number| self.subscriptions[*number as usize].topic.as_ref());
-        let fields = patterns.flat_map(|pattern| pattern.fields(topic));
-        fields.into_iter().find_map(|(name, value)| (*name == *field).then_some(value))
-    }
-
     /// Returns whether all subscriptions that match a topic have `timestamp: null`, and there is one.
     pub fn is_by_arrival(&self, topic: &str) -> bool {
         let matches = |of: &&Subscription| of.topic.as_ref().is_some_and(|pattern| pattern.matches(topic));

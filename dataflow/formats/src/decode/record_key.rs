@@ -3,7 +3,6 @@
 use crate::unpack::unpacked;
 use rarog_columns::json::value::read_as;
 use rarog_plan::plan::Plan;
-use rarog_plan::value::json::write_json_string;
 use rarog_plan::value::written_time::TimeReader;
 use rarog_plan::value::{Type, Value};
 use serde::de::{Deserializer, IgnoredAny, MapAccess, Visitor};
@@ -48,13 +47,6 @@ impl RecordKey {
             _ => self.find(&text, true),
         };
         found.map_or(Value::Null, |json| self.of_json(json.get()))
-    }
-
-    /// Returns the key for a field that is captured from the topic.
-    pub fn of_topic(&self, value: &str) -> Value {
-        let mut json = String::new();
-        write_json_string(&mut json, value);
-        self.of_json(&json)
     }
 
     /// Returns the key for this JSON value of the field.
@@ -128,11 +120,10 @@ mod tests {
     }
 
     #[test]
-    fn extracts_keys_from_gzip_and_topics() {
+    fn extracts_keys_from_gzip() {
         let key = RecordKey::new("k", Type::Int);
         let mut packed = GzEncoder::new(Vec::new(), Compression::fast());
         packed.write_all(br#"{"k":12}"#).expect("it is in memory");
         assert_eq!(key.of_message(&packed.finish().expect("it is in memory")), Value::Int(12));
-        assert_eq!([key.of_topic("12"), key.of_topic("a")], [Value::Int(12), Value::Null]);
     }
 }

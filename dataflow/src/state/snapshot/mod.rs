@@ -20,7 +20,7 @@ mod state;
 pub use bytes::SnapshotError;
 pub(crate) use bytes::{size, take, write};
 pub use changes::{LaterState, StateChanges, StateView, later_states, newest_states};
-pub use rarog_columns::key_hash::{BINS, bin, hash_check, hash_values, peer};
+pub use rarog_columns::key_hash::{BINS, bin, hash_check, hash_rows, hash_values, peer};
 pub use requests::{RequestedSnapshot, SnapshotRequests};
 pub use size::EntrySample;
 pub use state::{OperatorState, OperatorStates, StateParts};

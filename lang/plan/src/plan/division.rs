@@ -1,58 +1,11 @@
-//! Which operators keep the values of an input field apart, and how their state is partitioned across replicas.
+//! Which operators keep the values of an input field apart.
 
-use super::{Capture, Distribution, Element, Expr, Input, LookupWait, Node, NodeId, Op, Plan, Sequence, Subscription};
+use super::{Capture, Distribution, Element, Expr, Input, Node, NodeId, Op, Plan, Sequence, Subscription};
 use crate::value::Type;
 use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
 
-/// The number of replicas and the field by which records are partitioned across them.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct ReplicaDivision<'r> {
-    pub replicas: usize,
-    /// Ignored if there is only one replica.
-    pub field: Option<&'r str>,
-}
-
-/// The part of an operator's state that a replica receives when the pipeline is rescaled.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum StateDivision {
-    /// The keys that are routed to it.
-    Keys,
-    /// All keys, because it is the only replica.
-    All,
-    /// A copy from any previous replica, because all have the same state.
-    Copy,
-    /// The state of the previous replica with the same number, because the state cannot be partitioned.
-    Replica {
-        /// Whether the state contains keys that may now be routed to other replicas.
-        has_keys: bool,
-    },
-}
-
 impl Plan {
-    /// Returns how the state of an operator is redistributed when rescaling from `before` to `now`.
-    pub fn state_division(&self, node: NodeId, before: ReplicaDivision<'_>, now: ReplicaDivision<'_>) -> StateDivision {
-        let op = &self.nodes[node as usize].op;
-        match op {
-            Op::Table(_) => return StateDivision::Copy,
-            // This lookup has no state once the tables are loaded.
-            Op::Lookup(lookup) if lookup.wait != LookupWait::Watermark => return StateDivision::Keys,
-            _ => {}
-        }
-        let has_keys = matches!(op, Op::Distinct { .. } | Op::Lookup(_))
-            || matches!(op.properties().distribution, Distribution::ByKey(_));
-        let is_divided = |by: ReplicaDivision<'_>| by.field.is_some_and(|field| self.is_divided_by(node, field));
-        // If a key's state is spread over several replicas, it cannot be merged.
-        let was_divided = before.replicas == 1 || is_divided(before);
-        if was_divided && now.replicas == 1 && has_keys {
-            StateDivision::All
-        } else if was_divided && is_divided(now) {
-            StateDivision::Keys
-        } else {
-            StateDivision::Replica { has_keys }
-        }
-    }
-
     /// Returns whether an operator can move keys to disk. The state of all others must fit in memory.
     pub fn can_spill(&self, node: &Node) -> bool {
         let has_own_clocks =
@@ -78,13 +31,12 @@ impl Plan {
         keys.iter().all(|(_, key)| key.len() == 1) && self.is_key_part(&keys, 0, field)
     }
 
-    /// Returns whether the records that an operator combines all have the same value in this input field, so that
-    /// replicas partitioned by it compute the same results as a single one. Unlike for [`Plan::is_divided_by`], the key
-    /// may have other parts.
+    /// Returns whether the records that an operator combines all have the same value in this input field. Unlike
+    /// for [`Plan::is_divided_by`], the key may have other parts.
     pub fn is_keyed_by(&self, node: NodeId, field: &str) -> bool {
         let of = &self.nodes[node as usize];
         match &of.op {
-            // Every replica has all rows.
+            // They combine no records of streams.
             Op::Table(_) | Op::Lookup(_) => true,
             Op::Distinct { by, .. } if by.is_empty() => {
                 let input = of.inputs[0];

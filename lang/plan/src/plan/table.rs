@@ -352,33 +352,6 @@ impl Plan {
         let column = &self.layouts[node.layout as usize].columns[column as usize];
         column.hidden && *column.name == *TABLE_MEMBER
     }
-
-    /// Returns why the plan's tables or alarms prevent it from running with several replicas, and how to fix that. Every replica
-    /// needs all rows.
-    pub fn single_replica_reason(&self) -> Option<String> {
-        if let Some((_, stream, _)) = self.alarms().next() {
-            return Some(format!("stream {stream} has an .alarm, which replicas cannot share; use workers instead"));
-        }
-        if let Some(node) = self.nodes.iter().find(|node| matches!(node.op, Op::Changes(_))) {
-            let stream = &self.streams[node.stream as usize].name;
-            return Some(format!("each replica would emit all changes of stream {stream}; use one replica"));
-        }
-        let mut tables = self.tables().filter(|(.., table)| !table.is_view);
-        tables.find_map(|(node, name, _)| {
-            let Some((_, own)) = self.subscriptions_of_table(node).next() else {
-                return Some(format!(
-                    "each replica would have only part of table {name}; give the table a .from, or use one replica"
-                ));
-            };
-            let is_read = self.inputs.iter().any(|input| input.event == own.event && !input.tables_only);
-            is_read.then(|| {
-                format!(
-                    "each replica gets all of {} for table {name}, and a stream reads these events, too; use one replica",
-                    own.event
-                )
-            })
-        })
-    }
 }
 
 impl Table {

@@ -39,7 +39,7 @@ spec:
                       workers: {type: integer, minimum: 1, description: The number of workers that compute it together.}
                       threads: {type: integer, minimum: 1, description: Threads on each worker.}
                       replicas: {type: integer, minimum: 1}
-                      partition_key: {type: string, description: The field that partitions events among replicas.}
+                      partition_key: {type: string, description: Makes replicas a spelling of workers.}
                       affinity: {type: string, description: The preferred worker.}
                       state: {type: string, enum: [checkpointed, memory, required]}
                       checkpoint_interval: {type: string, description: For example 5s.}

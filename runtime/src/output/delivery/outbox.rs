@@ -94,8 +94,6 @@ struct OutboxState {
     left_out: BTreeMap<u64, Vec<u64>>,
     /// How many were sent and are not forgotten.
     sent: usize,
-    /// Whether another pipeline has taken over the unsent outputs.
-    is_handed_over: bool,
     /// A sink that is not connected may have to forget confirmed outputs before it can learn about the others.
     is_connected: bool,
     deferral: Deferral,
@@ -126,7 +124,6 @@ impl Outbox {
             confirmed: Vec::new(),
             left_out: BTreeMap::new(),
             sent: outputs.len(),
-            is_handed_over: false,
             is_connected: false,
             deferral: Deferral::Never,
             pending: outputs.into_iter().map(|output| (output.tag, (0, output))).collect(),
@@ -275,24 +272,11 @@ impl Outbox {
         self.send(sink, usize::MAX)
     }
 
-    /// Hands the outputs over to other replicas. `last` is the last chunk with input.
-    ///
-    /// The successors emit results for the same keys immediately, so all outputs up to that chunk must arrive first;
-    /// after that, nothing more is sent. Returns `false` while any sent output is unconfirmed, because only this
-    /// connection can learn its outcome.
-    pub fn hand_over(&self, last: u64) -> bool {
-        let _turn = self.send_lock.lock();
-        let mut state = self.state.lock();
-        let first = state.pending.first_key_value().map(|(tag, (chunk, _))| (*tag, *chunk));
-        state.is_handed_over |= state.stored >= last && first.is_none_or(|(_, chunk)| chunk > last);
-        state.is_handed_over && first.is_none_or(|(tag, _)| tag >= state.unsent)
-    }
-
     fn send(&self, sink: &dyn Sink, limit: usize) -> io::Result<()> {
         let _turn = self.send_lock.lock();
         let outputs: Vec<Output> = {
             let mut state = self.state.lock();
-            if state.is_handed_over || state.deferral.is_active() {
+            if state.deferral.is_active() {
                 return Ok(());
             }
             let room = limit.saturating_sub(state.sent);
@@ -333,11 +317,10 @@ impl Outbox {
         }
     }
 
-    /// Returns whether the outbox can accept the outputs of another chunk. During a handover only input that was
-    /// already consumed remains.
+    /// Returns whether the outbox can accept the outputs of another chunk.
     pub fn has_room(&self) -> bool {
         let state = self.state.lock();
-        state.is_handed_over || state.pending.len() < PENDING_LIMIT && state.bytes.has_room(PENDING_LIMIT_BYTES)
+        state.pending.len() < PENDING_LIMIT && state.bytes.has_room(PENDING_LIMIT_BYTES)
     }
 
     /// Returns whether an output of an earlier run is unconfirmed.
@@ -449,25 +432,6 @@ mod tests {
         assert_eq!((sink.take_recorded().0.len(), outbox.has_room()), (3, false));
         outbox.send_rest(&sink).expect("the sink accepts all outputs");
         assert_eq!(sink.take_recorded().0.len(), 2);
-    }
-
-    #[test]
-    fn hands_over_unsent_outputs() {
-        let outbox = outbox(true, SinkOutputs::default());
-        let sink = RecordingSink::default();
-        outbox.hold(1, outputs(2));
-        outbox.checkpoint(1);
-        outbox.stored(1, &sink).expect("the sink accepts all outputs");
-        let (sent, _) = sink.take_recorded();
-        outbox.hold(2, outputs(1));
-        assert!(!outbox.hand_over(1), "sent outputs are unconfirmed");
-        outbox.confirmed(sent.clone());
-        assert!(!outbox.hand_over(2), "successors would emit later results of the same keys before this one");
-        assert!(outbox.hand_over(1), "only a timer output remains");
-        assert_eq!(tags(outbox.checkpoint(2)), [sent[1] + 1]);
-        outbox.stored(2, &sink).expect("the sink accepts all outputs");
-        outbox.send_rest(&sink).expect("the sink accepts all outputs");
-        assert_eq!(sink.take_recorded().0, [0; 0]);
     }
 
     #[test]

@@ -94,7 +94,6 @@ fn merge_position(all: &mut LivePosition, part: LivePosition, member: usize, uni
             }
         }
     }
-    all.markers.retain(|client, _| part.markers.contains_key(client));
     for (name, positions) in part.partitions {
         all.partitions.entry(name).or_default().extend(positions);
     }

@@ -136,10 +136,11 @@ impl PipelineSupervisor {
         opened
     }
 
-    /// Connects to its other workers. A placement that waits for a marker has none, and is replaced soon.
+    /// Connects to its other workers.
     async fn gather(self: &Arc<Self>, shared: &Arc<EngineShared>, order: &Arc<InstallOrder>) -> GatheredMembers {
-        let has_others = order.parallelism.is_distributed() && !order.stands_by() && order.ends_at.is_none();
-        let Some(peers) = shared.peers.get().filter(|_| has_others) else { return GatheredMembers::default() };
+        let (Some(peers), true) = (shared.peers.get(), order.parallelism.is_distributed()) else {
+            return GatheredMembers::default();
+        };
         let this = Arc::downgrade(self);
         let shared = Arc::downgrade(shared);
         let restart = move |reason| {

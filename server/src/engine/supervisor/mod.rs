@@ -95,11 +95,8 @@ pub(in crate::engine) fn start(
     before: Option<Arc<PipelineSupervisor>>,
 ) -> Result<Arc<PipelineSupervisor>, String> {
     let threads = THREADS.as_ref().map_err(|error| format!("cannot start a thread: {error}"))?;
-    let InstallOrder { pipeline, epoch, max_state, ends_at, .. } = &*assignment.order;
-    // A replica that stops at a marker must not pause before reaching it, because its successors are waiting for its
-    // state.
-    let max_state = max_state.filter(|_| ends_at.is_none());
-    let supervisor = Arc::new(PipelineSupervisor::new(pipeline.clone(), *epoch, max_state));
+    let InstallOrder { pipeline, epoch, max_state, .. } = &*assignment.order;
+    let supervisor = Arc::new(PipelineSupervisor::new(pipeline.clone(), *epoch, *max_state));
     let of_task = supervisor.clone();
     threads.spawn(async move {
         if let Some(before) = before {
@@ -247,11 +244,11 @@ impl PipelineSupervisor {
     }
 
     /// Replays dead letters into the pipeline.
-    pub fn replay(&self, letters: Vec<Letter>, is_routed: bool) -> Result<CausedAnswer, Refused> {
+    pub fn replay(&self, letters: Vec<Letter>) -> Result<CausedAnswer, Refused> {
         let Some(open) = self.open() else {
             return Err(Refused::Cannot("it has not started yet".into()));
         };
-        inject::replay(&open.pipeline, &open.tap, letters, is_routed)
+        inject::replay(&open.pipeline, &open.tap, letters)
     }
 
     /// Asks the coordinators for a new placement, which selects its workers again.

@@ -8,7 +8,7 @@ use crate::engine::EngineShared;
 use crate::engine::open::OpenPipeline;
 use crate::engine::phase::{self, CONNECT_LIMIT};
 use crate::engine::tasks::{join_blocking, run_blocking};
-use rarog_control::agent::engine::{EngineEvent, StopMode};
+use rarog_control::agent::engine::StopMode;
 use rarog_control::overview::degraded_reason;
 use rarog_dataflow::run::RunError;
 use rarog_model::state::Phase;
@@ -106,7 +106,7 @@ impl PipelineSupervisor {
             return None;
         }
         let is_connecting = stage == Stage::AwaitingTables || self.phase() == Phase::Deploying;
-        let polls = stage == Stage::AwaitingParts || open.ends_at_marker || open.drains_sessions;
+        let polls = stage == Stage::AwaitingParts || open.drains_sessions;
         let connects_until = is_connecting.then(|| CONNECT_LIMIT.saturating_sub(age));
         connects_until.into_iter().chain(polls.then_some(POLL_INTERVAL)).min()
     }
@@ -127,9 +127,6 @@ impl PipelineSupervisor {
         }
         if stage == Stage::Ended {
             return Continue(Stage::Ended);
-        }
-        if open.ends_at_marker && open.pipeline.is_at_markers() {
-            shared.emit(EngineEvent::AtMarker { pipeline: self.pipeline.clone(), epoch: self.epoch });
         }
         let next = match if is_placed { open.run.ended() } else { None } {
             Some(Ok(())) if open.pipeline.awaits_parts() => Stage::AwaitingParts,
@@ -173,7 +170,6 @@ impl PipelineSupervisor {
         let is_draining = open.drains_sessions && subscribed.is_none() && self.phase() == Phase::Deploying;
         let of_ends = || phase::phase(ends, &self.phase(), age);
         let phase = match self.trouble().map_or_else(of_ends, |reason| Phase::Degraded { reason }) {
-            Phase::Running if open.stands_by => Phase::Standby,
             Phase::Running if !open.pipeline.has_listed_alarms() => self.phase(),
             Phase::Running if is_draining && age < CONNECT_LIMIT => Phase::Deploying,
             Phase::Degraded { reason } => Phase::Degraded {

@@ -274,7 +274,7 @@ impl DeadLetterAccess for Idle {
         Ok(0)
     }
 
-    fn replay(&self, _: &PipelineKey, letters: Vec<Letter>, _: bool) -> Pending<'static, Result<u64, Refused>> {
+    fn replay(&self, _: &PipelineKey, letters: Vec<Letter>) -> Pending<'static, Result<u64, Refused>> {
         for letter in &letters {
             drop(letter.bytes());
         }

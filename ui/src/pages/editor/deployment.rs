@@ -92,7 +92,7 @@ fn state(operator: &StatefulOperator) -> Html {
     let badge = match operator.state {
         StateChange::Kept => parts::badge(Tone::Good, "kept"),
         StateChange::New => parts::badge(Tone::Plain, "new"),
-        StateChange::Lost | StateChange::Split => parts::badge(Tone::Bad, "lost"),
+        StateChange::Lost => parts::badge(Tone::Bad, "lost"),
     };
     html! { (badge) " " (operator.stream) ": " code { (operator.does) } @for note in &operator.notes { span.detail { (note) } } }
 }

@@ -87,20 +87,43 @@ async fn deploy_reports_all_compile_errors() {
 }
 
 #[tokio::test]
-async fn stateful_replicas_require_partition_key() {
+async fn replicas_with_state_or_a_key_are_workers() {
     let cluster = Cluster::with_workers(2);
     cluster.post("/connectors", broker()).await;
-    let source = PROGRAM.replace(".where(temperature > 50.0)", ".distinct(sensor_id)");
-    let mut spec = json!({"name": "g", "pipelines": [{"name": "p", "source": source, "replicas": 2}]});
-    let refused = cluster.post("/pipeline-groups", spec.clone()).await;
-    assert_eq!(refused.status, 400);
-    assert!(refused.text.contains("partition_key"), "{}", refused.text);
-    spec["pipelines"][0]["partition_key"] = json!("sensor_id");
-    let made = cluster.post("/pipeline-groups", spec).await;
-    assert_eq!(made.status, 201, "{made:?}");
-    let placements = made.body["placements"].as_array().expect("the list is not empty");
-    let names: Vec<_> = placements.iter().map(|it| it["pipeline_name"].as_str()).collect();
-    assert_eq!(names, [Some("p#0"), Some("p#1")]);
+    let stateful = PROGRAM.replace(".where(temperature > 50.0)", ".distinct(sensor_id)");
+    for (name, source, key, replicas, workers, listed) in [
+        ("shared", PROGRAM, None, 2, 1, &["p#0", "p#1"][..]),
+        ("stateful", &*stateful, None, 1, 2, &["p"]),
+        ("keyed", PROGRAM, Some("sensor_id"), 1, 2, &["p#0", "p#1"]),
+    ] {
+        let pipeline = json!({"name": "p", "source": source, "replicas": 2, "partition_key": key});
+        let group = json!({"name": name, "pipelines": [pipeline]});
+        let made = cluster.post("/pipeline-groups", group.clone()).await;
+        let shown = &made.body["pipelines"][0];
+        assert_eq!((made.status, &shown["replicas"], &shown["workers"]), (201, &json!(replicas), &json!(workers)));
+        assert_eq!(cluster.post("/pipeline-groups", group).await.body["revision"], 1, "it is unchanged");
+        let topology = cluster.get("/topology").await.body;
+        let entries = topology["groups"].as_array().and_then(|groups| groups.last()?["pipelines"].as_array());
+        let field = |field| -> Vec<_> { entries.into_iter().flatten().filter_map(|it| it[field].as_str()).collect() };
+        assert_eq!(field("name"), listed);
+        assert_ne!(field("worker_id").first(), field("worker_id").get(1));
+    }
+}
+
+#[tokio::test]
+async fn deployment_reports_warnings_and_accepted_losses() {
+    let cluster = Cluster::with_workers(1);
+    let deploy = async |source: &str| {
+        let group = json!({"name": "g", "pipelines": [{"name": "p", "source": source}]});
+        let response = cluster.post("/pipeline-groups?replace=true&keep_state=false", group).await;
+        assert!(matches!(response.status, 200 | 201), "{response:?}");
+        let warnings = response.body["deployment_warnings"].as_array().cloned().unwrap_or_default();
+        warnings.iter().map(|warning| format!("{} {}", warning["pipeline"], warning["kind"])).collect::<Vec<_>>()
+    };
+    assert_eq!(deploy("event E { v: int }\nstream S = E.limit(3).emit(v)").await, [""; 0]);
+    let without_output = "event E { v: int }\nstream S = E.where(v > 1)";
+    assert_eq!(deploy(without_output).await, [r#""p" "program""#, r#""p" "loss""#]);
+    assert_eq!(deploy(without_output).await, [r#""p" "program""#]);
 }
 
 #[tokio::test(start_paused = true)]
@@ -187,11 +210,11 @@ async fn rescales_one_pipeline() {
     };
     let response = more("b", json!({"replicas": 3, "partition_key": "sensor_id"})).await;
     assert_eq!(response.status, 200, "{response:?}");
-    let wanted = |name: &str, replicas: u64, key: Value| {
+    let wanted = |name: &str, workers: u64, key: Value| {
         json!({
-            "name": name, "replicas": replicas, "partition_key": key, "worker_affinity": "worker-2", "stateful": false,
+            "name": name, "replicas": 1, "partition_key": key, "worker_affinity": "worker-2", "stateful": false,
             "connectors": ["mqtt_1"], "state": "checkpointed", "checkpoint_interval": null, "max_state": null,
-            "workers": 1, "threads": 1,
+            "workers": workers, "threads": 1,
         })
     };
     assert_eq!(response.body["pipelines"], json!([wanted("a", 1, json!(null)), wanted("b", 3, json!("sensor_id"))]));

@@ -1,6 +1,7 @@
 //! Tests for requests that are forwarded to workers: injected events and operator graphs.
 
 use super::*;
+use crate::compile::ProgramCompiler;
 use axum::routing::{get, post};
 use axum::{Extension, http};
 use rarog_testkit::ports::free_port;
@@ -128,7 +129,7 @@ async fn replicas_are_chosen_by_key_or_round_robin() {
 }
 
 #[tokio::test]
-async fn old_replicas_receive_events_during_rescale() {
+async fn group_with_keyed_replicas_is_not_edited_before_their_merge() {
     let (cluster, _) = with_worker().await;
     cluster.deploy("g").await;
     let state = cluster.state();
@@ -140,8 +141,13 @@ async fn old_replicas_receive_events_during_rescale() {
     cluster.fake.apply(rarog_model::command::Deployment { replace: true, rescaled, ..deployment }.into());
     cluster.fake.run_all();
     assert_eq!(cluster.state().groups[&id].pipelines.len(), 3, "one that runs, and two that wait for it");
-    let answer = cluster.post("/pipeline-groups/g/inject", json!({"event_type": "A", "fields": {"k": 1}})).await;
-    assert_eq!((answer.status, &answer.body["routed_to"]), (200, &json!("p")), "{answer:?}");
+    let name = &group.spec.pipelines[0].name;
+    let answer = cluster.call("PUT", &format!("/pipelines/g/{name}/replicas"), Some(json!({"replicas": 3}))).await;
+    assert!(answer.status == 409 && answer.text.contains("must be merged first"), "{answer:?}");
+    for key in cluster.state().groups[&id].pipelines.keys() {
+        let refusal = ProgramCompiler::default().order(&cluster.state(), key).expect_err("it gets no order");
+        assert!(refusal.contains("must be merged first") || refusal.contains("has no placement"), "{refusal}");
+    }
 }
 
 #[tokio::test]

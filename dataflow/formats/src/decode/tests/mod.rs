@@ -6,4 +6,3 @@ mod forms;
 mod plans;
 mod random;
 mod reference;
-mod routing;

@@ -1,25 +1,38 @@
-//! The state handover when a pipeline's replica count or partition key changes.
+//! The keyed replicas of 0.5.0 and earlier, until [`Change::MergeReplicas`](crate::command::Change::MergeReplicas) replaces them.
 //!
-//! ```text
-//!   Rescale ──> the old replicas subscribe to the topic of the marker
-//!           ──> the new ones make their sessions and stand by; the first of them last, for it publishes the marker
-//!           ──> the old ones end at the marker, each with a last checkpoint
-//!           ──> the new ones start after the marker with these checkpoints, and the old ones are removed
-//! ```
-//! Each step is derived from the cluster state, so the handover continues after any failover. Invariant: in each
-//! session, the old replicas process the records before the marker, and the new ones those after it.
+//! Those releases rescaled them with a handover: the old replicas, the *predecessors*, stopped at a marker in their input,
+//! and the new ones started there with their state. Their logs and states can have such a handover in any stage.
+//!
+//! Invariant: this release sends no order to a keyed replica, or to a part of a handover.
 
 use crate::ids::PipelineKey;
-use crate::state::{ClusterState, Phase, PipelineState, Placement, Rescaling};
+use crate::lookup::first;
+use crate::state::{ClusterState, MergedReplicas, Phase, PipelineState, Placement, Rescaling};
 
 impl ClusterState {
+    /// Returns whether the pipeline of this replica has keyed replicas, or a handover.
+    pub fn awaits_merge(&self, key: &PipelineKey) -> bool {
+        let incarnation = self.groups.get(&key.group).and_then(|group| group.incarnation_of(&key.name));
+        let has_handover = incarnation.is_some_and(|newest| !self.predecessors(&first(key, newest)).is_empty());
+        has_handover || self.spec_of(key).is_some_and(|spec| spec.effective_key().is_some())
+    }
+
+    /// Returns the replicas that a pipeline has replaced, until it has a state of its own.
+    pub fn pending_merge(&self, key: &PipelineKey) -> Option<&MergedReplicas> {
+        let pipeline = self.pipeline(key)?;
+        let last_run = pipeline.last_run.as_ref().map(|run| run.epoch);
+        let epoch = self.checkpoints.get(key).map(|checkpoint| checkpoint.id.epoch).or(last_run);
+        pipeline.merge.as_ref().filter(|merge| epoch < Some(merge.epoch))
+    }
+
+    /// Returns whether the checkpoints of a removed replica are still to be merged.
+    pub fn is_being_merged(&self, key: &PipelineKey) -> bool {
+        self.pending_merge(&first(key, key.incarnation)).is_some_and(|merge| merge.others.contains_key(key))
+    }
+
     /// Returns where the incarnation of a replica inherits its state from.
     pub fn rescaling_of(&self, key: &PipelineKey) -> Option<&Rescaling> {
         self.pipeline(&first(key, key.incarnation))?.rescaling.as_ref()
-    }
-
-    pub fn routes_records(&self, key: &PipelineKey) -> bool {
-        self.pipeline(key).is_some_and(|pipeline| pipeline.routes_records)
     }
 
     /// Returns the remaining replicas whose state a pipeline inherits. Empty if it starts without a handover.
@@ -31,7 +44,7 @@ impl ClusterState {
     }
 
     /// Returns the first of the replicas that inherit a pipeline's state.
-    pub fn successor(&self, key: &PipelineKey) -> Option<(&PipelineKey, &Rescaling)> {
+    fn successor(&self, key: &PipelineKey) -> Option<(&PipelineKey, &Rescaling)> {
         let later =
             self.groups.get(&key.group)?.pipelines.range(first(key, key.incarnation + 1)..=first(key, u64::MAX));
         let mut rescalings = later.filter_map(|(key, pipeline)| Some((key, pipeline.rescaling.as_ref()?)));
@@ -39,17 +52,11 @@ impl ClusterState {
     }
 
     /// The field by which the replicas of a pipeline's incarnation divide records.
-    pub fn partition_key(&self, key: &PipelineKey) -> Option<&str> {
+    pub(crate) fn partition_key(&self, key: &PipelineKey) -> Option<&str> {
         match self.successor(key) {
             Some((_, rescaling)) => rescaling.partition_key.as_deref(),
             None => self.spec_of(key)?.partition_key.as_deref(),
         }
-    }
-
-    /// Returns whether records are partitioned among replicas by the same bins as operator state.
-    pub fn divides_by_bins(&self, key: &PipelineKey) -> bool {
-        let is_single = self.pipeline(key).is_some_and(|pipeline| pipeline.replicas == 1);
-        is_single || self.routes_records(key) || self.rescaling_of(key).is_some()
     }
 
     /// Returns whether a replica has stopped and released its state to its successors.
@@ -59,7 +66,7 @@ impl ClusterState {
     }
 
     /// Returns whether all predecessors of a replica have stopped.
-    pub fn has_predecessors_states(&self, key: &PipelineKey) -> bool {
+    fn has_predecessors_states(&self, key: &PipelineKey) -> bool {
         let has_ended = |(key, pipeline): &(&PipelineKey, &PipelineState)| {
             let phase = pipeline.placement.as_ref().map(|placement| &placement.phase);
             matches!(phase, Some(Phase::Released)) || self.has_never_run(key, pipeline)
@@ -73,14 +80,6 @@ impl ClusterState {
         // If it has predecessors, its state is still in their checkpoints.
         let has_no_predecessors = self.predecessors(key).is_empty();
         has_failed && has_no_predecessors && pipeline.last_run.is_none() && !self.checkpoints.contains_key(key)
-    }
-
-    /// Returns a failed predecessor and its error. Proceeding without it would lose its queued broker messages.
-    pub fn failed_predecessor(&self, key: &PipelineKey) -> Option<(&PipelineKey, &str)> {
-        self.predecessors(key).into_iter().find_map(|(key, pipeline)| match &pipeline.placement.as_ref()?.phase {
-            Phase::Failed { reason } if !self.has_never_run(key, pipeline) => Some((key, &**reason)),
-            _ => None,
-        })
     }
 
     /// Returns whether a replica must not be placed yet, because others have to subscribe first.
@@ -109,26 +108,4 @@ impl ClusterState {
             !matches!(phase, Some(Phase::Standby | Phase::Running | Phase::Released))
         })
     }
-
-    /// Returns the predecessor or sibling that blocks a replica, and the reason.
-    pub fn held_back_by<'s>(&'s self, key: &'s PipelineKey) -> Option<(&'s PipelineKey, &'s str)> {
-        let before = self.predecessors(key).into_iter().filter(|(key, pipeline)| !self.has_never_run(key, pipeline));
-        let mut others = before.chain(self.not_subscribed(key));
-        others.find_map(|(key, pipeline)| match &pipeline.placement.as_ref()?.phase {
-            Phase::Failed { reason } | Phase::Degraded { reason } => Some((key, &**reason)),
-            _ => None,
-        })
-    }
-
-    /// All replicas of an incarnation.
-    pub fn replicas(&self, first: &PipelineKey) -> Vec<(&PipelineKey, &PipelineState)> {
-        let Some(group) = self.groups.get(&first.group) else { return Vec::new() };
-        let last = PipelineKey { replica: u16::MAX, ..first.clone() };
-        group.pipelines.range(first.clone()..=last).collect()
-    }
-}
-
-/// The first replica of an incarnation of the same pipeline.
-pub fn first(key: &PipelineKey, incarnation: u64) -> PipelineKey {
-    PipelineKey { incarnation, replica: 0, ..key.clone() }
 }

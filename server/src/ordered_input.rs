@@ -1,14 +1,13 @@
 //! Explains which inputs cannot be read in parallel by several workers, and why.
 //!
-//! It uses only the plan, because a client lacks the workers' secrets and files.
+//! It uses only the plan, because a coordinator lacks the workers' secrets and files.
 
 use rarog_connectors::mqtt::topic::overlap;
 use rarog_control::worker::operator_place;
-use rarog_lang::connector_kind::parameter_value;
+use rarog_lang::connector_kind::{KINDS, parameter_value};
 use rarog_lang::plan::{Plan, Subscription};
 use rarog_runtime::order::OrderedGroup;
 use rarog_runtime::wiring::tables::subscription_relations;
-use rarog_server::connector_kinds;
 use std::collections::BTreeSet;
 use std::fmt::Write;
 use std::sync::Arc;
@@ -35,7 +34,7 @@ enum Units {
 impl NamedInput {
     fn of(plan: &Plan, subscription: &Subscription) -> NamedInput {
         let connector = &plan.connectors[subscription.connector as usize];
-        let kind = connector_kinds::all().iter().find(|kind| *kind.name == *connector.kind);
+        let kind = KINDS.iter().find(|kind| *kind.name == *connector.kind);
         let value =
             |name| kind.map(|kind| parameter_value(kind, name, &subscription.params, connector)).unwrap_or_default();
         let topic = subscription.topic.as_ref().map_or_else(|| value("topic"), |topic| topic.filter().to_string());
