@@ -26,7 +26,7 @@ use rarog_model::secret::Secret;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{mpsc, watch};
-use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
+use tokio::time::{Instant, MissedTickBehavior, interval, sleep, sleep_until};
 
 /// The capacity of the send queue.
 const OUTGOING: usize = 4096;
@@ -97,6 +97,12 @@ struct BackgroundCalls {
 }
 
 /// A new connection, or the URL and error of a failed attempt.
+#[derive(Clone, Copy)]
+struct UnansweredPing {
+    number: u64,
+    is_brief: bool,
+}
+
 type CallResult = Result<LinkChange, (String, AgentConnectError)>;
 
 impl CoordinatorLink {
@@ -278,7 +284,10 @@ impl CoordinatorLink {
     }
 
     /// Relays frames in both directions until the connection ends. Reads have priority, so that a timeout is never
-    /// detected while frames are pending. `first_key` is `None` if the key cannot change on this connection.
+    /// detected while frames are pending.
+    ///
+    /// Collecting the metrics for a pong can take longer than the time between pings. The relay therefore leaves as much
+    /// time to the other frames after each pong, and answers the pings that arrive meanwhile with one.
     async fn relay(
         &mut self,
         Socket { writer, reader, .. }: &mut Socket,
@@ -298,17 +307,33 @@ impl CoordinatorLink {
         let mut number = 0_u64;
         let mut has_rotated = false;
         let mut end = self.end.subscribe();
+        let mut unanswered = None;
+        let mut next_pong = began;
         loop {
+            let now = Instant::now();
+            if now >= next_pong
+                && let Some(ping) = unanswered.take()
+            {
+                if let Err(why) = writer.send(&self.pong(ping)).await {
+                    return LinkEnd::Lost(why);
+                }
+                next_pong = Instant::now() + now.elapsed().min(PING);
+            }
             tokio::select! {
                 biased;
                 frame = reader.next() => match frame {
+                    Ok(ToAgent::Ping { number, is_brief }) => {
+                        last_received = Instant::now();
+                        let is_brief = is_brief && unanswered.is_none_or(|earlier: UnansweredPing| earlier.is_brief);
+                        unanswered = Some(UnansweredPing { number, is_brief });
+                    }
                     Ok(frame) => {
                         last_received = Instant::now();
                         if let ToAgent::Pong { has_quorum: false, .. } = frame {
                             if began.elapsed() > SETTLE && background.connecting.is_none() {
                                 background.connecting = self.call(candidates.another(self.now()), "the previous coordinator has no quorum");
                             }
-                        } else if let Some(link_end) = self.frame(frame, writer, candidates).await {
+                        } else if let Some(link_end) = self.frame(frame, candidates).await {
                             return link_end;
                         }
                     }
@@ -345,6 +370,7 @@ impl CoordinatorLink {
                         return LinkEnd::Lost(why);
                     }
                 }
+                () = sleep_until(next_pong), if unanswered.is_some() => {}
                 called = settled(&mut background.connecting) => match called {
                     Ok(to) => return LinkEnd::Moved(Box::new(to)),
                     Err((url, why)) => {
@@ -378,22 +404,17 @@ impl CoordinatorLink {
         metrics
     }
 
+    fn pong(&self, ping: UnansweredPing) -> ToCoordinator {
+        let mut metrics = self.metrics();
+        if ping.is_brief {
+            metrics.abridge();
+        }
+        ToCoordinator::Pong { number: ping.number, metrics }
+    }
+
     /// Handles a frame, or forwards it to the agent loop.
-    async fn frame(
-        &self,
-        frame: ToAgent,
-        writer: &mut SocketWriter,
-        candidates: &mut CoordinatorList,
-    ) -> Option<LinkEnd> {
+    async fn frame(&self, frame: ToAgent, candidates: &mut CoordinatorList) -> Option<LinkEnd> {
         match frame {
-            ToAgent::Ping { number, is_brief } => {
-                let mut metrics = self.metrics();
-                if is_brief {
-                    metrics.abridge();
-                }
-                let pong = ToCoordinator::Pong { number, metrics };
-                writer.send(&pong).await.err().map(LinkEnd::Lost)
-            }
             ToAgent::Pong { in_touch_ms, .. } => {
                 self.silent_holders.record_in_touch(in_touch_ms);
                 None

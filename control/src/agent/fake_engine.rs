@@ -42,12 +42,18 @@ struct FakeEngineState {
     log: Vec<EngineRecord>,
     clients: BTreeMap<String, ClientSession>,
     delay: Duration,
+    metrics_delay: Duration,
     /// The epoch and initial state of each installed placement.
     states: Vec<(EpochNumber, Option<Vec<u8>>)>,
     refuses_releases: bool,
 }
 
 impl FakeEngine {
+    /// Makes each collection of metrics block for this long.
+    pub fn set_metrics_delay(&self, delay: Duration) {
+        self.0.lock().metrics_delay = delay;
+    }
+
     /// Creates an engine whose pipelines take `delay` to start.
     pub fn with_delay(delay: Duration) -> FakeEngine {
         let engine = FakeEngine::default();
@@ -180,6 +186,8 @@ impl Engine for FakeEngine {
     }
 
     fn metrics(&self) -> WorkerMetrics {
+        let delay = self.0.lock().metrics_delay;
+        std::thread::sleep(delay);
         let running = self.running();
         WorkerMetrics {
             events_processed: 0,

@@ -53,6 +53,24 @@ fn is_report(frame: &ToCoordinator, is: impl Fn(&Phase) -> bool) -> bool {
     matches!(frame, ToCoordinator::Report(held) if is(&held.phase))
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn pings_do_not_pile_up_behind_slow_metrics() {
+    const NUMBERS: std::ops::RangeInclusive<u64> = 1_000_000..=1_000_039;
+    let pipes = Pipes::new();
+    let coordinator = pipes.coordinator(A);
+    let (_agent, engine) = start(&pipes, &[A]);
+    run_one(&coordinator).await;
+    engine.set_metrics_delay(Duration::from_millis(50));
+    for number in NUMBERS {
+        coordinator.broadcast(ToAgent::Ping { number, is_brief: false });
+    }
+    let pongs = |numbers: std::ops::RangeInclusive<u64>| {
+        coordinator.times(|frame| matches!(frame, ToCoordinator::Pong { number, .. } if numbers.contains(number))).len()
+    };
+    until("it answers the last ping", || pongs(*NUMBERS.end()..=*NUMBERS.end()) == 1).await;
+    assert!(pongs(NUMBERS) < NUMBERS.count(), "each pong holds up the reports and ownership checks behind it");
+}
+
 /// Installs a pipeline and waits until it runs.
 async fn run_one(coordinator: &FakeCoordinator) {
     until("it is there", || coordinator.sockets() > 0).await;
