@@ -463,6 +463,22 @@ mod tests {
     }
 
     #[test]
+    fn unfinished_upgrade_is_a_warning() {
+        let mut mixed_raft = raft(Some(1), true);
+        mixed_raft["awaits_upgrade"] = true.into();
+        let mut old_worker = worker("ready");
+        old_worker["awaits_upgrade"] = true.into();
+        for (raft, warning) in [
+            (mixed_raft, "not all coordinators run the same release"),
+            (raft(Some(1), true), "workers run the previous release: w"),
+        ] {
+            let status = status_from_json(raft, json!([old_worker]), json!([pipeline("running")]));
+            let text = status.text(Style::default());
+            assert!(status.is_healthy() && text.starts_with("1 warning: ") && text.contains(warning), "{text}");
+        }
+    }
+
+    #[test]
     fn paused_pipeline_is_settled() {
         let paused = status_from_json(raft(Some(1), true), json!([worker("ready")]), json!([pipeline("paused")]));
         assert_eq!((paused.unsettled, &paused.under_way[..]), (None, &["pipeline g/p is paused".to_owned()][..]));

@@ -24,13 +24,18 @@ pub fn server_findings(raft: &RaftView, workers: &[WorkerView]) -> Findings {
         let listed = workers.iter().filter(|worker| worker.status != WorkerStatus::Unhealthy && is_listed(worker));
         Some(listed.map(|worker| &*worker.id).collect::<Vec<_>>().join(", ")).filter(|names| !names.is_empty())
     };
+    let of_releases = if raft.awaits_upgrade {
+        Some(Problem::earlier_coordinators())
+    } else {
+        names(|worker| worker.awaits_upgrade).map(|names| Problem::earlier_workers(&names))
+    };
     let of_keys = names(|worker| worker.has_outdated_key).map(|names| Problem::outdated_key(&names));
     let of_coordinators = raft.nodes.iter().map(|node| (format!("coordinator {}", node.id), &node.keys_problem));
     let of_workers = workers.iter().map(|worker| (format!("worker {}", worker.id), &worker.keys_problem));
     let not_reloaded = of_coordinators.chain(of_workers);
     let not_reloaded =
         not_reloaded.filter_map(|(server, error)| Some(Problem::keys_not_reloaded(&server, error.as_ref()?)));
-    let warnings = of_keys.into_iter().chain(not_reloaded);
+    let warnings = of_releases.into_iter().chain(of_keys).chain(not_reloaded);
     let warnings = warnings.chain(quorum_zones(raft)).chain(wrong_clocks(raft, workers)).collect();
     let mut findings = Findings { problems, warnings };
     for node in &raft.nodes {

@@ -15,6 +15,7 @@ pub enum Check {
     Disk,
     Pipeline,
     Requests,
+    Version,
     Keys,
     InputGap,
     LostOutputs,

@@ -83,6 +83,16 @@ impl Problem {
         )
     }
 
+    pub fn earlier_coordinators() -> Problem {
+        let to_do = "upgrade the other coordinators; upgraded workers cannot join until then";
+        Problem::new(Check::Version, "not all coordinators run the same release".into(), "", to_do)
+    }
+
+    pub fn earlier_workers(workers: &str) -> Problem {
+        let to_do = "upgrade them after the coordinators; pipelines of upgraded workers cannot fail over to them";
+        Problem::new(Check::Version, "workers run the previous release".into(), &format!(": {workers}"), to_do)
+    }
+
     pub fn outdated_key(workers: &str) -> Problem {
         let to_do = "give them the new key, or they cannot reconnect: in their --api-key-file, or with `rarog drain` and a restart";
         Problem::new(Check::Keys, "workers use a key that was replaced".into(), &format!(": {workers}"), to_do)

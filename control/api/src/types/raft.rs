@@ -25,6 +25,9 @@ pub struct RaftView {
     pub term: u64,
     pub commit_index: Option<u64>,
     pub nodes: Vec<CoordinatorView>,
+    /// Whether a coordinator may still run the previous release.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub awaits_upgrade: bool,
     /// What prevents this coordinator from participating in Raft.
     pub problem: Option<String>,
 }

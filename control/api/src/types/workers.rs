@@ -63,6 +63,9 @@ pub struct WorkerView {
     /// Whether this coordinator has replaced the key that it is registered with.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_outdated_key: bool,
+    /// Whether it runs an earlier release than this coordinator.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub awaits_upgrade: bool,
     /// The coordinator that holds its WebSocket.
     pub home: Option<CoordinatorId>,
     pub seconds_since_heartbeat: Option<f64>,

@@ -123,8 +123,13 @@ impl<'p, 's> BalancedWorkers<'p, 's> {
     }
 
     /// Picks the pipeline with the highest input rate, breaking ties by deployment order. Skips those that would end up
-    /// with more replicas of the same pipeline than they have now.
+    /// with more replicas of the same pipeline than they have now. Nothing moves between releases, because a pipeline
+    /// on an upgraded worker can no longer fail over to the others.
     fn candidate(&self, from: &WorkerId, to: &WorkerId) -> Option<PipelineKey> {
+        let workers = &self.pass.state.workers;
+        if workers.get(from)?.protocol != workers.get(to)?.protocol {
+            return None;
+        }
         let can_go = |key: &PipelineKey| {
             self.occupancy.has_room(to)
                 && !self.occupancy.has_secondary(key, to)

@@ -184,6 +184,18 @@ fn join_moves_hottest_pipeline() {
 }
 
 #[test]
+fn rebalance_leaves_pipelines_with_their_release() {
+    let mut cluster = Cluster::of(0, 0);
+    cluster.fixture.register_with(1, 1, PREVIOUS_PROTOCOL);
+    cluster.see(1, Liveness::Alive);
+    cluster.fixture.deploy_filters(4);
+    cluster.fixture.run_all();
+    cluster.join(2, 2);
+    cluster.fixture.now_ms += REBALANCE_DELAY_MS;
+    assert_eq!(cluster.pass(), [Change::Rebalanced]);
+}
+
+#[test]
 fn rebalance_waits_for_migrating_pipelines() {
     let mut cluster = Cluster::of(2, 4);
     cluster.lose(2);

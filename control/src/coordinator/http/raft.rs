@@ -11,6 +11,7 @@ use rarog_api::error::ApiError;
 use rarog_api::extract::QueryParams;
 use rarog_api::types::{ClusterMember, CoordinatorRole, CoordinatorView, ProbeOptions, RaftView};
 use rarog_model::ids::CoordinatorId;
+use rarog_model::protocol::PREVIOUS_PROTOCOL;
 use serde::Deserialize;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -87,6 +88,7 @@ pub(super) fn of(rest: &RestContext, raft: RaftMetrics, answers: &ProbeReplies) 
         }
     };
     RaftView {
+        awaits_upgrade: state.protocol == PREVIOUS_PROTOCOL,
         enabled: true,
         this_node_id: raft.id,
         leader_id: raft.current_leader,

@@ -13,6 +13,7 @@ use rarog_api::types::{
     CheckpointView, Findings, GroupView, Moment, PipelineSpecView, PipelineStatus, PlacementView, WorkerView,
 };
 use rarog_model::ids::{PipelineKey, Uuid, WorkerId};
+use rarog_model::protocol::PREVIOUS_PROTOCOL;
 use rarog_model::redaction;
 use rarog_model::settings::{ByteSize, CheckpointInterval};
 use rarog_model::spec::PipelineSpec;
@@ -115,6 +116,7 @@ pub(super) fn worker_view(
         cpu_cores: worker.capacity.cpu_cores,
         assigned_pipelines,
         secondary_of,
+        awaits_upgrade: worker.protocol == PREVIOUS_PROTOCOL,
         has_outdated_key: worker.has_agent() && keys.is_outdated(worker.api_key.as_ref()),
         events_processed: seen.map_or(0, |seen| seen.metrics.events_processed),
         instance: worker.instance,
@@ -229,7 +231,12 @@ pub fn pipeline_status<'s>(
     // A monitoring-only worker runs no cluster pipelines, even if it reuses the name of one that did.
     let worker = state.workers.get(&placement.worker).filter(|worker| worker.has_agent());
     let status = worker.map(|worker| worker.status);
-    let lost = || Some(format!("worker {} is unavailable, and no other worker can run it", placement.worker));
+    let lost = || {
+        let is_too_old =
+            |(id, other): (_, &WorkerRecord)| other.accepts_pipelines() && !state.is_recent_enough(id, key);
+        let cause = if state.workers.iter().any(is_too_old) { " until one is upgraded" } else { "" };
+        Some(format!("worker {} is unavailable, and no other worker can run it{cause}", placement.worker))
+    };
     match (&placement.phase, &placement.from) {
         (Phase::Failed { reason }, _) => (here, PipelineStatus::Failed, Some(reason.clone())),
         _ if !matches!(status, Some(WorkerStatus::Ready | WorkerStatus::Draining)) => {
