@@ -88,7 +88,7 @@ impl ClusterEdit<'_> {
         let Some(new) = new else {
             let requested = self.request_for(group).into_iter().flat_map(|request| &request.pipelines);
             let added = requested.filter(|new| group.spec.pipelines.iter().all(|old| old.name != new.name));
-            let added: Vec<Arc<Plan>> = added.map(|new| plan(new)).collect();
+            let added: Vec<Arc<Plan>> = added.map(&plan).collect();
             return EditAccount::of_removal(&old_plan, added.iter().map(|plan| &**plan), held);
         };
         let new_plan = plan(new);
