@@ -361,7 +361,7 @@ mod tests {
         json!({
             "id": "w", "address": "http://w", "status": status, "reason": "its socket closed", "since": "2026-01-01T00:00:00Z",
             "pipelines_running": 0, "max_pipelines": 9, "cpu_cores": 1, "assigned_pipelines": [], "events_processed": 0,
-            "instance": ID,
+            "instance": ID, "has_key": true,
         })
     }
 
