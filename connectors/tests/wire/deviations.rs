@@ -110,7 +110,7 @@ fn sharing_source(config: MqttConfig) -> MqttSource {
 fn assert_fails_for_sharing(source: &MqttSource) {
     let error = source.wait_connected(TIMEOUT).expect_err("it would receive nothing");
     assert_eq!(error, MqttError::NoSharedSubscriptions { filter: "$share/g/t".into() });
-    assert!(error.to_string().contains("partition_key"));
+    assert!(error.to_string().contains("use workers"));
 }
 
 #[test]
