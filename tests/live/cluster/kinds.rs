@@ -284,6 +284,8 @@ fn all_state_kinds_survive_replica_rescale() {
                 let are_running = entries.iter().all(|entry| entry["status"] == "running");
                 (are_running && entries.len() == replicas * kinds.len()).then_some(())
             });
+            // The pipelines restart once more when the killed worker is back, which would interrupt the next rescale.
+            wait_until_well(cluster);
         }
     });
 }
