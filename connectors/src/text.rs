@@ -17,6 +17,8 @@ use std::{io, thread};
 
 /// The maximum number of queued blocks.
 const BLOCK_QUEUE: usize = 2;
+/// The same for a pipe, whose blocks are small.
+const PIPE_QUEUE: usize = 16;
 
 /// The declared format of a text.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -118,9 +120,27 @@ impl TextSource {
     pub(crate) fn start(
         unit: TextUnit,
         hooks: SourceHooks,
+        read: impl FnMut() -> Result<NextBlock, ReadError> + Send + 'static,
+    ) -> io::Result<TextSource> {
+        TextSource::spawn(unit, BLOCK_QUEUE, hooks, read)
+    }
+
+    /// Like [`TextSource::start`], for a text that is written while it is read.
+    pub(crate) fn of_pipe(
+        unit: TextUnit,
+        hooks: SourceHooks,
+        read: impl FnMut() -> Result<NextBlock, ReadError> + Send + 'static,
+    ) -> io::Result<TextSource> {
+        Ok(TextSource { is_live: true, ..TextSource::spawn(unit, PIPE_QUEUE, hooks, read)? })
+    }
+
+    fn spawn(
+        unit: TextUnit,
+        queued_blocks: usize,
+        hooks: SourceHooks,
         mut read: impl FnMut() -> Result<NextBlock, ReadError> + Send + 'static,
     ) -> io::Result<TextSource> {
-        let (sender, receiver) = sync_channel(BLOCK_QUEUE);
+        let (sender, receiver) = sync_channel(queued_blocks);
         let run = move || {
             loop {
                 let next = read().unwrap_or_else(|error| {
@@ -203,11 +223,11 @@ pub struct ByteBlock {
     pub bytes: Vec<u8>,
 }
 
-/// The result of [`BlockReader::next`].
+/// The result of a read.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum NextBlock {
     Block(ByteBlock),
-    /// No data arrived before the timeout (pipes only).
+    /// There is no data for now.
     Idle,
     End,
 }

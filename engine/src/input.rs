@@ -1,24 +1,20 @@
 //! Cuts pushed text into chunks and decodes them, on the caller's thread.
 
 use crate::{Error, Timestamp};
-use memchr::{memchr, memchr_iter, memmem, memrchr};
+use memchr::memmem;
 use rarog_dataflow::batch::Chunk;
-use rarog_dataflow::decode::{DecodedChunk, Decoder, TimeCarry, TimeCarryChain, TopicReading, batch_offset_after};
-use rarog_dataflow::limits::{MESSAGE_BYTES, message_bytes};
+use rarog_dataflow::decode::{DecodedChunk, Decoder, TextChunk, TextSyntax, TimeCarry, TimeCarryChain, TopicReading, batch_offset_after};
 use rarog_dataflow::run::EmissionPace;
 use rarog_dataflow::state::time::NEVER;
 use rarog_dataflow::table::TIMELESS;
-use rarog_dataflow::text::{FormGuess, TextCutter, TextFormat, guess};
+use rarog_dataflow::text::{BatchOrder, FileReader, OrderedText, Supply, TextFormat};
 use rarog_lang::check::suggestion::unknown_name;
 use rarog_lang::plan::{NodeId, Plan};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::Range;
+use std::io::{self, Cursor};
 use std::sync::Arc;
 
-pub const CHUNK_BYTES: usize = 256 * 1024;
-/// The sample sizes with which the dialect of CSV is detected.
-const GUESS_BYTES: [usize; 2] = [64 * 1024, MESSAGE_BYTES];
 /// All ticks of a timer between two events are in memory at once.
 const MAX_TICKS: i64 = 10_000_000;
 
@@ -117,129 +113,72 @@ impl Input {
         Ok(())
     }
 
-    pub fn read(&mut self, target: &Target, format: TextFormat, text: &[u8], sink: ChunkSink<'_>) -> Result<(), Error> {
-        let start = if text.starts_with("\u{feff}".as_bytes()) { 3 } else { 0 };
-        match format {
-            TextFormat::Csv => self.read_csv(target, text, sink),
-            TextFormat::Evt if text[start..].starts_with(b"#recording {") => {
-                Err(Error::argument("a recording has its own state and clocks; run it with rarog test"))
-            }
-            TextFormat::Evt => sorted_batches(text, start)
-                .into_iter()
-                .try_for_each(|of| self.read_lines(target, format, text, of, sink)),
-            TextFormat::Json | TextFormat::Lines => self.read_lines(target, format, text, start..text.len(), sink),
-        }
+    pub fn read(&mut self, target: &Target, format: TextFormat, mut text: &[u8], sink: ChunkSink<'_>) -> Result<(), Error> {
+        let reader = match format {
+            TextFormat::Csv if text.trim_ascii().is_empty() => return Ok(()),
+            TextFormat::Csv => FileReader::new(Some(format), None, 0, None).for_reading(&self.decoder, &target.reading),
+            TextFormat::Evt => return self.read_evt(target, text, sink),
+            TextFormat::Json | TextFormat::Lines => FileReader::of_lines(TextSyntax::JsonLines),
+        };
+        self.read_all(target, reader, |reader| Ok(reader.take_from(&mut text)), sink)
     }
 
-    fn read_lines(
+    fn read_evt(&mut self, target: &Target, mut text: &[u8], sink: ChunkSink<'_>) -> Result<(), Error> {
+        if text.strip_prefix("\u{feff}".as_bytes()).unwrap_or(text).starts_with(b"#recording {") {
+            return Err(Error::argument("a recording has its own state and clocks; run it with rarog test"));
+        }
+        let reader = FileReader::of_lines(TextSyntax::Evt);
+        let has_batches = memmem::find(text, b"BATCH").is_some();
+        let order = if has_batches { BatchOrder::of(&mut Cursor::new(text)).map_err(unreadable)? } else { None };
+        let Some(order) = order.map(Arc::new) else {
+            return self.read_all(target, reader, |reader| Ok(reader.take_from(&mut text)), sink);
+        };
+        let mut ordered = OrderedText::new(Cursor::new(text), order.clone(), 0);
+        self.read_all(target, reader, |reader| reader.read_from(&mut ordered), &mut |mut decoded| {
+            order.restore_positions(&mut decoded);
+            sink(decoded)
+        })
+    }
+
+    fn read_all(
         &mut self,
         target: &Target,
-        format: TextFormat,
-        text: &[u8],
-        mut rest: Range<usize>,
+        mut reader: FileReader,
+        mut supply: impl FnMut(&mut FileReader) -> io::Result<Supply>,
         sink: ChunkSink<'_>,
     ) -> Result<(), Error> {
-        while !rest.is_empty() {
-            let length = chunk_length(&text[rest.clone()], self.pace.records());
-            // Of an oversized line, the decoder needs only enough to reject it.
-            let lines = &text[rest.start..][..length.min(message_bytes() + 2)];
-            let batch = self.times.batch;
-            let mut decoded = if format == TextFormat::Evt {
-                self.times.batch = batch_offset_after(lines, batch);
-                let carry = TimeCarryChain::starting_at(self.times.carried).carry();
-                let decoded = self.decoder.evt_of(&target.reading, Chunk::default(), lines, batch, Some(&carry));
-                self.pass(decoded.chunk.clocks.times()).map_err(Error::failed)?;
-                self.times.carried = self.times.highest.unwrap_or_default();
-                decoded
-            } else {
-                self.decode(target, |decoder, carry| decoder.lines_of(&target.reading, Chunk::default(), lines, carry))?
-            };
-            for position in decoded.dead.iter_mut().flat_map(|dead| &mut dead.position) {
-                *position += rest.start as u64;
-            }
+        loop {
+            reader.limit(self.pace.records());
+            let Some(part) = reader.next(&mut supply).map_err(unreadable)? else { return Ok(()) };
+            let mut decoded = self.decode(target, &part)?;
+            let (_, warnings) = reader.take_notes(&self.decoder, Some(&target.reading));
+            decoded.advice.extend(warnings);
+            reader.spare = Some(part.text);
             sink(decoded)?;
-            rest.start += length;
         }
-        Ok(())
     }
 
-    fn read_csv(&mut self, target: &Target, text: &[u8], sink: ChunkSink<'_>) -> Result<(), Error> {
-        let columns = self.decoder.readings().columns(&target.reading);
-        let mut guesses = GUESS_BYTES.into_iter().map(|size| {
-            let is_whole = text.len() <= size || size == MESSAGE_BYTES;
-            guess(&text[..size.min(text.len())], is_whole, Some(TextFormat::Csv), &columns)
-        });
-        let (form, begin) = match guesses.find(|found| *found != FormGuess::Open) {
-            _ if text.trim_ascii().is_empty() => return Ok(()),
-            Some(FormGuess::Form { form, begin, .. }) => (form, begin),
-            Some(FormGuess::Refused(cause)) => {
-                return Err(Error::argument(format!("cannot read the CSV text: {cause}")));
-            }
-            _ => return Err(Error::argument("cannot read the CSV text: it has no header")),
-        };
-        let mut missing = self.decoder.missing_columns(Some(&target.reading), &form.syntax);
-        let mut cutter = TextCutter::new(&form, begin, None);
-        let mut blocks = text[begin as usize..].chunks(CHUNK_BYTES);
-        while !cutter.is_empty() {
-            cutter.limit(self.pace.records().unwrap_or(usize::MAX));
-            if let Some(part) = cutter.cut(false, || None) {
-                let mut decoded = self.decode(target, |decoder, carry| {
-                    decoder.text_of(&target.reading, Chunk::default(), &part, 0, carry)
-                })?;
-                decoded.advice.extend(missing.take());
-                sink(decoded)?;
-            } else if let Some(block) = blocks.next() {
-                cutter.push(block);
-            } else {
-                cutter.end();
-            }
-        }
-        Ok(())
-    }
-
-    fn decode(
-        &mut self,
-        target: &Target,
-        decode: impl FnOnce(&Decoder, &TimeCarry) -> DecodedChunk,
-    ) -> Result<DecodedChunk, Error> {
+    fn decode(&mut self, target: &Target, part: &TextChunk) -> Result<DecodedChunk, Error> {
+        let decode = |carry| self.decoder.text_of(&target.reading, Chunk::default(), part, self.times.batch, &carry);
         if target.is_table {
-            let mut decoded = decode(&self.decoder, &TimeCarry::fixed(TIMELESS));
+            let mut decoded = decode(TimeCarry::fixed(TIMELESS));
             decoded.chunk.loading = true;
             decoded.chunk.clocks.to_mut().fill(NEVER);
             return Ok(DecodedChunk { records: 0, ..decoded });
         }
         let mut chain = TimeCarryChain::starting_at(self.times.carried);
-        let decoded = decode(&self.decoder, &chain.carry());
-        self.times.carried = chain.last_time().time();
+        let decoded = decode(chain.carry());
         self.pass(decoded.chunk.clocks.times()).map_err(Error::failed)?;
+        if part.syntax == TextSyntax::Evt {
+            self.times.batch = batch_offset_after(&part.text, self.times.batch);
+            self.times.carried = self.times.highest.unwrap_or_default();
+        } else {
+            self.times.carried = chain.last_time().time();
+        }
         Ok(decoded)
     }
 }
 
-/// Returns the length of the whole lines that form the next chunk. A line that exceeds a chunk stands alone.
-fn chunk_length(text: &[u8], max_lines: Option<usize>) -> usize {
-    let head = &text[..text.len().min(CHUNK_BYTES)];
-    let end = match max_lines.and_then(|lines| memchr_iter(b'\n', head).nth(lines - 1)) {
-        None if head.len() < text.len() => memrchr(b'\n', head).or_else(|| memchr(b'\n', text)),
-        end => end,
-    };
-    end.map_or(text.len(), |end| end + 1)
-}
-
-/// Returns the parts of `.evt` text in the order of their `BATCH` offsets.
-fn sorted_batches(text: &[u8], start: usize) -> Vec<Range<usize>> {
-    let mut blocks = Vec::new();
-    let mut end = text.len();
-    let mut unsearched = end;
-    while let Some(found) = memmem::rfind(&text[..unsearched], b"BATCH") {
-        unsearched = memrchr(b'\n', &text[..found]).map_or(start, |before| before + 1);
-        let line_end = memchr(b'\n', &text[found..]).map_or(text.len(), |length| found + length);
-        let offset = batch_offset_after(&text[unsearched..line_end], NEVER);
-        if offset != NEVER {
-            blocks.push((offset, unsearched..std::mem::replace(&mut end, unsearched)));
-        }
-    }
-    blocks.push((NEVER, start..end));
-    blocks.sort_by_key(|(offset, block)| (*offset, block.start));
-    blocks.chunk_by(|a, b| a.1.end == b.1.start).map(|run| run[0].1.start..run[run.len() - 1].1.end).collect()
+fn unreadable(error: io::Error) -> Error {
+    Error::argument(format!("cannot read the text: {error}"))
 }

@@ -3,13 +3,13 @@
 //! Invariant: between calls, no chunk is in flight.
 
 use crate::collector::Enricher;
-use crate::input::{CHUNK_BYTES, Input, Target};
+use crate::input::{Input, Target};
 use crate::output::from_json;
 use crate::snapshot::{self, Position, Snapshot};
 use crate::worker::Worker;
 use crate::{DeadLetter, Error, ErrorKind, Output, Timestamp};
 use rarog_dataflow::batch::{Barrier, Chunk};
-use rarog_dataflow::decode::DecodedChunk;
+use rarog_dataflow::decode::{DecodedChunk, TEXT_CHUNK_BYTES};
 use rarog_dataflow::manifest::StatefulProgram;
 use rarog_dataflow::rt::StartPoint;
 use rarog_dataflow::run::RunEnvironment;
@@ -232,7 +232,7 @@ impl Session {
             let mut lines = Vec::new();
             for value in values {
                 worker.output.dead_letters.extend(write_line(&mut lines, &value));
-                if lines.len() >= CHUNK_BYTES / 2 {
+                if lines.len() >= TEXT_CHUNK_BYTES / 2 {
                     input.read(target, TextFormat::Json, &lines, &mut |chunk| worker.submit(chunk))?;
                     lines.clear();
                 }

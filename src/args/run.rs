@@ -12,7 +12,7 @@ use rarog_lang::check::suggestion::unknown_name;
 use rarog_lang::plan::Plan;
 use rarog_runtime::checkpoint::CheckpointSettings;
 use rarog_runtime::output::results::{ResultFormat, ResultTable};
-use rarog_runtime::reader::chunks::text_format;
+use rarog_runtime::reader::text_format;
 use rarog_runtime::reader::dataset::Dataset;
 use rarog_runtime::run::replay::{FileInputs, InputFile, MergedInputs};
 use rarog_server::run::RunMemory;

@@ -7,10 +7,11 @@ use rarog_connectors::message::Message;
 use rarog_connectors::text::{TextSource, TextUnit};
 use rarog_dataflow::codec::FormatDetector;
 use rarog_dataflow::decode::{Decoder, TextSyntax};
+use rarog_dataflow::text::{FileReader, Supply};
 use rarog_lang::plan::Plan;
-use rarog_runtime::reader::chunks::{ChunkCutter, text_format};
 use rarog_runtime::reader::dataset::Dataset;
 use rarog_runtime::reader::unpack::columnar::ColumnarInput;
+use rarog_runtime::reader::{supply_from, text_format};
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
@@ -29,7 +30,7 @@ pub enum RecordReader {
 /// Splits a text source into records.
 pub struct TextRecords {
     text: TextSource,
-    cutter: ChunkCutter,
+    reader: FileReader,
     /// The files that follow.
     columnar: VecDeque<ColumnarInput>,
     /// Decodes the text formats. Its plan has no inputs, so columns pass through unchanged.
@@ -70,7 +71,7 @@ impl RecordReader {
             TextUnit::Lines => None,
         };
         RecordReader::Text(Box::new(TextRecords {
-            cutter: ChunkCutter::new(format, None, 0, None).with_columns(columnar.pop_front(), 0),
+            reader: FileReader::new(format, None, 0, None).with_columns(columnar.pop_front().map(|file| file.rows_from(0))),
             columnar,
             decoder: Decoder::new(&Plan::default()),
             name: looked_at.name.clone(),
@@ -102,7 +103,7 @@ impl RecordReader {
         match self {
             RecordReader::Messages(source, _) => source.state().is_final(),
             RecordReader::Text(records) => {
-                records.cutter.is_empty() && records.records.is_empty() && records.columnar.is_empty()
+                records.reader.is_empty() && records.records.is_empty() && records.columnar.is_empty()
             }
         }
     }
@@ -128,12 +129,24 @@ impl TextRecords {
 
     /// Reads until records are available. Returns `false` if no input is ready or the input has ended.
     fn fill(&mut self) -> Result<bool, String> {
-        if let Some(next) = self.cutter.is_empty().then(|| self.columnar.pop_front()).flatten() {
-            self.cutter = ChunkCutter::new(None, None, 0, None).with_columns(Some(next), 0);
+        if let Some(next) = self.reader.is_empty().then(|| self.columnar.pop_front()).flatten() {
+            self.reader = FileReader::new(None, None, 0, None).with_columns(Some(next.rows_from(0)));
         }
-        while !self.cutter.is_empty() {
-            let cut = self.cutter.cut(true, || None).map_err(|cause| format!("cannot read {}: {cause}", self.name))?;
-            if let Some(taken) = self.cutter.take_detection_note() {
+        loop {
+            let cut = self.reader.next(|reader| {
+                if !self.is_detected
+                    && let Some(block) = self.text.take()
+                {
+                    self.is_detected = true;
+                    let codec = FormatDetector::default().detect_stream(&block.bytes);
+                    *reader = FileReader::new(None, None, 0, None).with_codec(codec);
+                    reader.push(&block.bytes);
+                    return Ok(Supply::Bytes);
+                }
+                Ok(if self.is_detected || self.text.has_ended() { supply_from(&mut self.text, reader) } else { Supply::Pending })
+            });
+            let cut = cut.map_err(|cause| format!("cannot read {}: {cause}", self.name))?;
+            if let Some(taken) = self.reader.take_detection_note() {
                 say_line!("{}: {taken}", self.name);
             }
             match cut {
@@ -152,19 +165,8 @@ impl TextRecords {
                     return Ok(true);
                 }
                 Some(_) => {}
-                None => match self.text.take() {
-                    Some(block) => {
-                        if !std::mem::replace(&mut self.is_detected, true) {
-                            let codec = FormatDetector::default().detect_stream(&block.bytes);
-                            self.cutter = ChunkCutter::new(None, None, 0, None).with_codec(codec);
-                        }
-                        self.cutter.push(&block.bytes);
-                    }
-                    None if self.text.has_ended() => self.cutter.end(),
-                    None => return Ok(false),
-                },
+                None => return Ok(self.reader.is_empty() && !self.columnar.is_empty()),
             }
         }
-        Ok(!self.columnar.is_empty())
     }
 }

@@ -5,7 +5,7 @@ mod reader;
 
 pub use packing::{ColumnarFormat, Packing, is_hidden};
 pub(crate) use reader::open_text;
-pub use reader::{BlockReader, CHUNK_TARGET_BYTES};
+pub use reader::BlockReader;
 
 use crate::access::{AccessPolicy, Resource};
 use crate::error::{OpenError, ReadError};

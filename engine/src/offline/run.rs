@@ -11,7 +11,7 @@ use rarog_connectors::text::LineFormat;
 use rarog_dataflow::rt::{PipelineJob, WorkerThread};
 use rarog_lang::explanation::{Explanation, WhyQuery};
 use rarog_lang::plan::Plan;
-use rarog_runtime::reader::chunks::text_format;
+use rarog_runtime::reader::text_format;
 use rarog_runtime::run::replay::{FileInputs, InputFile, OpenInputs};
 use std::sync::Arc;
 

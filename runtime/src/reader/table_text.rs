@@ -1,23 +1,22 @@
 //! Reads the full contents of a table from a file or a server response.
 
-use crate::reader::chunks::{ChunkCutter, text_format};
+use crate::reader::text_format;
 use crate::reader::unpack::columnar::ColumnarInput;
-use crate::support::error::TextError;
 use rarog_connectors::poll::PolledText;
 use rarog_dataflow::batch::Chunk;
 use rarog_dataflow::decode::{
     DecodedChunk, Decoder, TextChunk, TextSyntax, TimeCarry, TopicReading, batch_offset_after,
 };
 use rarog_dataflow::table::fetched::FetchedRows;
-use rarog_dataflow::text::TextFormat;
+use rarog_dataflow::text::{FileReader, TextFormat};
 use rarog_plan::plan::{NodeId, Plan};
-use std::io::{Cursor, ErrorKind, Read};
+use std::io::{self, Cursor, Read};
 use std::sync::Arc;
 
 /// An incremental reader. Each part must be decoded before the next one is requested.
 pub struct TableText {
     input: Box<dyn Read + Send>,
-    cutter: ChunkCutter,
+    reader: FileReader,
     decoder: Arc<Decoder>,
     reading: Arc<TopicReading>,
     time: i64,
@@ -36,11 +35,11 @@ impl TableText {
         reading: Arc<TopicReading>,
         time: i64,
     ) -> TableText {
-        let cutter = ChunkCutter::new(format, None, 0, None).for_reading(&decoder, &reading);
+        let reader = FileReader::new(format, None, 0, None).for_reading(&decoder, &reading);
 
         TableText {
             input: Box::new(input),
-            cutter,
+            reader,
             decoder,
             reading,
             time,
@@ -58,7 +57,7 @@ impl TableText {
     }
 
     /// Returns the rows that the text gives a table.
-    pub fn into_rows(mut self, plan: &Plan, table: NodeId) -> Result<FetchedRows, TextError> {
+    pub fn into_rows(mut self, plan: &Plan, table: NodeId) -> io::Result<FetchedRows> {
         let mut end = Ok(());
         let inputs = std::iter::from_fn(|| {
             let part = self.next_part().map_err(|error| end = Err(error)).ok()??;
@@ -70,24 +69,21 @@ impl TableText {
 
     /// Reads a columnar file instead, if there is one.
     pub fn with_columns(mut self, input: Option<ColumnarInput>) -> TableText {
-        if input.is_some() {
-            self.cutter = self.cutter.with_columns(input, 0).for_reading(&self.decoder, &self.reading);
+        if let Some(input) = input {
+            self.reader = self.reader.with_columns(Some(input.rows_from(0))).for_reading(&self.decoder, &self.reading);
         }
         self
     }
 
     /// Returns the next records, or `None` at the end. Fails on a read error, or if there are records but no valid row.
-    pub fn next_part(&mut self) -> Result<Option<TextChunk>, TextError> {
-        while !self.cutter.is_empty() {
-            if let Some(part) = self.cutter.cut(false, || None)? {
-                return Ok(Some(part));
+    pub fn next_part(&mut self) -> io::Result<Option<TextChunk>> {
+        let part = self.reader.next(|reader| reader.read_from(&mut self.input))?;
+        match self.first_error() {
+            Some(reason) if part.is_none() && !self.has_rows => {
+                Err(io::Error::other(format!("none of its records is a valid row: {reason}")))
             }
-            match self.cutter.read_from(&mut self.input) {
-                Err(error) if error.kind() != ErrorKind::Interrupted => return Err(error.into()),
-                _ => {}
-            }
+            _ => Ok(part),
         }
-        self.first_error().filter(|_| !self.has_rows).map_or(Ok(None), |reason| Err(TextError::NoRows(reason.into())))
     }
 
     /// Returns the error for the first invalid row.
@@ -97,13 +93,13 @@ impl TableText {
 
     /// Returns notes on the detected format and on missing columns, only once.
     pub fn remarks(&mut self) -> Vec<String> {
-        let (notes, warnings) = self.cutter.take_notes(&self.decoder, Some(&self.reading));
+        let (notes, warnings) = self.reader.take_notes(&self.decoder, Some(&self.reading));
         [notes, warnings].concat()
     }
 
     /// Like [`TableText::remarks`], as lines of a log.
     pub fn notes(&mut self, name: &str) -> Vec<String> {
-        self.cutter.notes(name, &self.decoder, Some(&self.reading))
+        self.reader.notes(name, &self.decoder, Some(&self.reading))
     }
 
     /// Decodes a part into a chunk.

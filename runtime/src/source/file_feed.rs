@@ -8,7 +8,7 @@ use super::file_tracker::FileTracker;
 use super::held_text::FileBatch;
 use super::rotation::{is_compressed, log_of, marks_until, rotated_files};
 use super::tracked_file::{TrackedFile, id_of};
-use crate::reader::chunks::text_format;
+use crate::reader::text_format;
 use crate::reader::merge::{ByteSource, CHUNK_RECORDS, FileMerge, OrderedRecords, chunk_scale};
 use crate::reader::unpack::WholeFile;
 use crate::reader::{FileProgress, LogRotation};

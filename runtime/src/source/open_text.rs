@@ -5,8 +5,7 @@ use super::file_text::FileText;
 use super::held_text::{FileBatch, HeldText};
 use super::{SourcePosition, TextEvidence};
 use crate::order::{ClockBounds, RecordTime, UnitState};
-use crate::reader::FileProgress;
-use crate::reader::chunks::{ChunkCutter, text_format};
+use crate::reader::{FileProgress, supply_from, text_format};
 use crate::source::history::{HistoryCursor, HistoryRecords};
 use crate::support::error::InputError;
 use crate::wiring::SourceRoute;
@@ -17,7 +16,7 @@ use rarog_connectors::text::{LastRows, TextBlock, TextSource, TextUnit};
 use rarog_dataflow::decode::{
     Decoder, RecordTimer, SourceFile, TextChunk, TextForm, TextSyntax, TimedRecord, TimedRecords, TopicReading,
 };
-use rarog_dataflow::text::TextFormat;
+use rarog_dataflow::text::{FileReader, TextFormat};
 use rarog_plan::evt::{LineContent, content};
 use rarog_plan::plan::Plan;
 use std::sync::Arc;
@@ -94,7 +93,7 @@ enum TextInput {
     Lines(TextSource),
     Bytes {
         text: TextSource,
-        cutter: Box<ChunkCutter>,
+        reader: Box<FileReader>,
         name: String,
         decoder: Arc<Decoder>,
     },
@@ -116,9 +115,9 @@ impl OpenText {
             TextUnit::Lines => TextInput::Lines(text),
             TextUnit::Bytes(format) => {
                 let format = format.map(text_format).or(reading.has_plain_lines().then_some(TextFormat::Lines));
-                let cutter = ChunkCutter::new(format, None, start.position.offset, start.position.form.clone());
-                let cutter = Box::new(cutter.for_reading(decoder, &reading));
-                TextInput::Bytes { text, cutter, name, decoder: decoder.clone() }
+                let reader = FileReader::new(format, None, start.position.offset, start.position.form.clone());
+                let reader = Box::new(reader.for_reading(decoder, &reading));
+                TextInput::Bytes { text, reader, name, decoder: decoder.clone() }
             }
         };
         OpenText { is_live, ..OpenText::of_input(input, start, source, subscriptions, reading) }
@@ -370,25 +369,17 @@ impl OpenText {
                 Some(FeedItem::Failed(error)) => return Err(error),
                 item => self.is_exhausted = item.is_some(),
             },
-            TextInput::Bytes { text, cutter, name, decoder } => {
-                cutter.limit(limit);
-                while !self.is_exhausted {
-                    let cut =
-                        cutter.cut(true, || None).map_err(|error| InputError::Text { name: name.clone(), error })?;
-                    for note in &cutter.notes(name, decoder, Some(&self.reading)) {
-                        (self.start.log)(note);
-                    }
-                    self.is_exhausted = cut.is_some() && cutter.is_empty();
-                    match cut {
-                        Some(part) if part.text.is_empty() => {}
-                        Some(part) => return Ok(Some(TextPart::Chunk(part, cutter.form().cloned()))),
-                        None => match text.take() {
-                            Some(block) => cutter.push(&block.bytes),
-                            None if text.has_ended() => cutter.end(),
-                            None if text.is_live && cutter.wait() => {}
-                            None => break,
-                        },
-                    }
+            TextInput::Bytes { text, reader, name, decoder } => {
+                reader.limit(limit);
+                let part = reader.next(|reader| Ok(supply_from(text, reader)));
+                let part = part.map_err(|error| InputError::Text { name: name.clone(), error })?;
+                for note in &reader.notes(name, decoder, Some(&self.reading)) {
+                    (self.start.log)(note);
+                }
+                self.is_exhausted = reader.is_empty();
+                match part {
+                    Some(part) if part.text.is_empty() => return self.next(limit),
+                    part => return Ok(part.map(|part| TextPart::Chunk(part, reader.form().cloned()))),
                 }
             }
         }

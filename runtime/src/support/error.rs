@@ -103,20 +103,6 @@ pub enum WiringError {
 #[error("{}", .0.iter().map(|(end, error)| format!("{end}: {error}")).collect::<Vec<_>>().join("; "))]
 pub struct PolicyViolations(pub Vec<(String, AccessError)>);
 
-/// A text cannot be read as records. This stops the pipeline, except for a table refresh, which then removes no rows.
-#[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
-pub enum TextError {
-    #[error(transparent)]
-    Io(#[from] io::Error),
-    /// Format detection has rejected the text, for this reason.
-    #[error("{0}")]
-    UnsupportedFormat(String),
-    /// A table's text has records, but all were rejected; holds the reason for the first.
-    #[error("none of its records is a valid row: {0}")]
-    NoRows(String),
-}
-
 /// An input file, a table file or a recording cannot be used.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
@@ -128,7 +114,7 @@ pub enum InputError {
     #[error("{}; supply its rows with --table {table}=FILE", files::cannot_read(path, error))]
     TableFile { table: String, path: PathBuf, error: io::Error },
     #[error("cannot read {name}: {error}")]
-    Text { name: String, error: TextError },
+    Text { name: String, error: io::Error },
     #[error("{} cannot be reread, so it cannot be checkpointed; use a file", .0.display())]
     NotSeekable(PathBuf),
     #[error("{}, line {line}: invalid recorded response: {error}", path.display())]

@@ -1,18 +1,16 @@
-//! Detects the encoding and format of a text file, and splits it into records.
+//! Reads a file: detects its encoding and format, and splits it into records.
 //!
-//! ```text
-//! first bytes ─► guess ─► TextForm: encoding, syntax, columns
-//!                            │
-//! bytes ────────────────► TextCutter ─► chunks of whole records ─► decoder
-//! ```
-//! UTF-8 JSON lines and `.evt`, the common cases, bypass this: they are split at line breaks and decoded directly. This
-//! module does no I/O.
+//! This module opens nothing. Its callers supply the bytes.
 
+mod batch_order;
 mod binary;
 mod cutter;
 mod frames;
 mod guess;
+mod reader;
 
+pub use batch_order::{BatchOrder, OrderedText};
 pub use cutter::TextCutter;
 pub use frames::FrameCutter;
 pub use guess::{FormGuess, TextFormat, guess};
+pub use reader::{ColumnarRows, FileReader, Supply};

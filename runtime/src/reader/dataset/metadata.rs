@@ -1,8 +1,9 @@
 //! Reads the metadata files of a table. An error is the reason why the table cannot be read.
 
 use crate::reader::unpack::UnpackedFile;
-use crate::reader::unpack::columnar::{ColumnarInput, ColumnarReader, FilePartitions, LoggedValue};
+use crate::reader::unpack::columnar::{ColumnarInput, FilePartitions, LoggedValue};
 use rarog_connectors::file_input::FileSet;
+use rarog_dataflow::text::ColumnarRows;
 use serde::de::DeserializeOwned;
 use std::collections::HashMap;
 use std::fs::File;
@@ -45,7 +46,7 @@ impl TableFolder<'_> {
     pub fn records<T: DeserializeOwned>(&self, file: impl AsRef<Path>) -> Result<Vec<T>, String> {
         self.read(file.as_ref(), |path| {
             if let Some(input) = ColumnarInput::of_file(path, FilePartitions::default()) {
-                return rows(ColumnarReader::new(input, 0));
+                return rows(input.rows_from(0));
             }
             match UnpackedFile::open(path, 0)? {
                 Some(text) => json_values(BufReader::new(text)),
@@ -91,7 +92,7 @@ fn json_values<T: DeserializeOwned>(text: impl Read) -> io::Result<Vec<T>> {
     Ok(serde_json::Deserializer::from_reader(text).into_iter().collect::<Result<_, _>>()?)
 }
 
-fn rows<T: DeserializeOwned>(mut reader: ColumnarReader) -> io::Result<Vec<T>> {
+fn rows<T: DeserializeOwned>(mut reader: Box<dyn ColumnarRows>) -> io::Result<Vec<T>> {
     let mut rows = Vec::new();
     while let Some(batch) = reader.next(usize::MAX)? {
         for row in 0..batch.len() {

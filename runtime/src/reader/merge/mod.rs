@@ -13,14 +13,13 @@ pub use sort::{SortedRecords, TieOrder};
 
 use crate::order::{RecordTime, UnitClass, UnitMerge, UnitRank, UnitState};
 use crate::reader::FileProgress;
-use crate::reader::chunks::ChunkCutter;
 use crate::reader::dataset::Dataset;
-use crate::support::error::{InputError, TextError};
+use crate::support::error::InputError;
 use crate::support::stop::Stop;
 use rarog_connectors::text::NextBlock;
 use rarog_dataflow::decode::{RecordTimer, SourceFile, TextSyntax, TimedRecords};
 use rarog_dataflow::state::time::{FOREVER, NEVER};
-use rarog_dataflow::text::TextFormat;
+use rarog_dataflow::text::{FileReader, Supply, TextFormat};
 use rarog_plan::plan::Plan;
 use std::collections::{HashSet, VecDeque};
 use std::io;
@@ -43,6 +42,17 @@ pub(crate) fn chunk_scale(workers: usize) -> usize {
 pub trait ByteSource {
     /// Returns [`NextBlock::Idle`] if the file may still grow. Other files then do not wait for it.
     fn next_block(&mut self) -> io::Result<NextBlock>;
+
+    fn supply(&mut self, reader: &mut FileReader) -> io::Result<Supply> {
+        Ok(match self.next_block()? {
+            NextBlock::Block(block) => {
+                reader.push(&block.bytes);
+                Supply::Bytes
+            }
+            NextBlock::Idle => Supply::Idle,
+            NextBlock::End => Supply::End,
+        })
+    }
 }
 
 /// A file with the records that have been read and not yet merged.
@@ -51,7 +61,7 @@ pub struct MergedFile<S> {
     name: Arc<str>,
     /// The event type that it was given.
     event: Option<Arc<str>>,
-    cutter: ChunkCutter,
+    reader: FileReader,
     /// Set when the first records are read.
     pub file: Option<Arc<SourceFile>>,
     records: TimedRecords,
@@ -68,19 +78,19 @@ pub struct MergedFile<S> {
 impl<S> MergedFile<S> {
     /// Returns whether it has ended and all its records are merged.
     pub fn is_exhausted(&self) -> bool {
-        self.records.is_empty() && self.cutter.is_empty()
+        self.records.is_empty() && self.reader.is_empty()
     }
 
     /// Returns whether any line break in it is the end of a record.
     pub fn has_plain_lines(&self) -> bool {
-        self.cutter.has_plain_lines()
+        self.reader.has_plain_lines()
     }
 
     /// Returns the position of the next record. The caller fills in the file's identity.
     pub fn progress(&self) -> FileProgress {
         let next = self.records.first().map(|record| (record.source.position, record.source.batch));
-        let (offset, batch) = next.unwrap_or((self.cutter.position(), self.batch));
-        FileProgress { offset, time: self.time, batch, form: self.cutter.form().cloned(), ..FileProgress::default() }
+        let (offset, batch) = next.unwrap_or((self.reader.position(), self.batch));
+        FileProgress { offset, time: self.time, batch, form: self.reader.form().cloned(), ..FileProgress::default() }
     }
 }
 
@@ -134,33 +144,33 @@ impl<S: ByteSource> FileMerge<S> {
     pub fn add(&mut self, name: &str, source: S, format: Option<TextFormat>, from: FileProgress) {
         let (_, reading) = self.timer.decoder();
         let format = format.or((reading.has_plain_lines() && !self.replaces_sources).then_some(TextFormat::Lines));
-        let cutter = self.cutter(name, format, &from);
-        self.add_with_cutter(name, None, source, cutter, &from);
+        let reader = self.reader(name, format, &from);
+        self.add_with_reader(name, None, source, reader, &from);
     }
 
-    pub(crate) fn cutter(&self, name: &str, format: Option<TextFormat>, from: &FileProgress) -> ChunkCutter {
-        ChunkCutter::new(format, None, from.offset, from.form.clone())
-            .with_columns(self.dataset.columns(Path::new(name)), from.offset)
+    pub(crate) fn reader(&self, name: &str, format: Option<TextFormat>, from: &FileProgress) -> FileReader {
+        FileReader::new(format, None, from.offset, from.form.clone())
+            .with_columns(self.dataset.columns(Path::new(name)).map(|file| file.rows_from(from.offset)))
     }
 
     /// A file with an `event` is read as the `.from` of that type reads it.
-    pub(crate) fn add_with_cutter(
+    pub(crate) fn add_with_reader(
         &mut self,
         name: &str,
         event: Option<Arc<str>>,
         source: S,
-        cutter: ChunkCutter,
+        reader: FileReader,
         from: &FileProgress,
     ) {
         self.timer.select(event.as_ref());
         let (decoder, reading) = self.timer.decoder();
-        let cutter = cutter.for_reading(decoder, reading);
+        let reader = reader.for_reading(decoder, reading).lazy();
         let name = name.into();
         self.files.push(MergedFile {
             source,
             name,
             event,
-            cutter,
+            reader,
             file: None,
             records: TimedRecords::default(),
             times: VecDeque::new(),
@@ -219,30 +229,22 @@ impl<S: ByteSource> FileMerge<S> {
         Ok(merge.units.iter().any(|unit| !unit.times.is_empty()))
     }
 
-    fn fill(&mut self, index: usize) -> Result<(), TextError> {
+    fn fill(&mut self, index: usize) -> io::Result<()> {
         let has_others = self.files.len() > 1;
         let file = &mut self.files[index];
-        let is_columnar = file.cutter.is_columnar();
+        let is_columnar = file.reader.is_columnar();
         self.timer.select(file.event.as_ref());
-        while file.records.is_empty() && !file.cutter.is_empty() {
+        while file.records.is_empty() {
             let waits = is_columnar && has_others && file.file.is_none();
-            file.cutter.limit(waits.then_some(FIRST_ROWS));
-            let Some(part) = file.cutter.cut(true, || None)? else {
-                match file.source.next_block()? {
-                    NextBlock::Block(block) => file.cutter.push(&block.bytes),
-                    NextBlock::Idle if file.cutter.wait() => {}
-                    NextBlock::Idle => break,
-                    NextBlock::End => file.cutter.end(),
-                }
-                continue;
-            };
+            file.reader.limit(waits.then_some(FIRST_ROWS));
+            let Some(part) = file.reader.next(|reader| file.source.supply(reader))? else { break };
             let (decoder, reading) = self.timer.decoder();
-            let notes = file.cutter.notes(&file.name, decoder, Some(reading));
+            let notes = file.reader.notes(&file.name, decoder, Some(reading));
             for note in notes.iter().filter(|note| !is_columnar || self.logged.insert(note.replace(&*file.name, ""))) {
                 (self.log)(note);
             }
             if waits {
-                file.cutter.close();
+                file.reader.close();
             }
             if let TextSyntax::Columns(batch) = &part.syntax {
                 file.row_bytes = batch.text_bytes() / batch.len();

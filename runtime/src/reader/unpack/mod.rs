@@ -135,14 +135,14 @@ impl WholeFile {
     }
 
     pub fn is_pipe(&self) -> bool {
-        matches!(self, WholeFile::Plain(reader) if reader.is_pipe())
+        matches!(self, WholeFile::Plain(reader) if reader.length().is_none())
     }
 }
 
 impl ByteSource for WholeFile {
     fn next_block(&mut self) -> io::Result<NextBlock> {
         match self {
-            WholeFile::Plain(reader) => reader.next(None),
+            WholeFile::Plain(reader) => reader.read_block(),
             WholeFile::Packed(file) => file.next_block(),
         }
     }

@@ -1,10 +1,9 @@
 //! Input that is in memory instead of in a file.
 
-use crate::reader::chunks::ChunkCutter;
 use crate::reader::unpack::UnpackedFile;
 use crate::reader::unpack::columnar::{ColumnarInput, DataFrame};
 use bytes::Bytes;
-use rarog_dataflow::text::TextFormat;
+use rarog_dataflow::text::{FileReader, TextFormat};
 use std::sync::Arc;
 
 /// Events or table rows.
@@ -37,8 +36,8 @@ impl MemoryInput {
         })
     }
 
-    pub(crate) fn cutter(&self) -> ChunkCutter {
-        ChunkCutter::new(MemoryInput::FORMAT, None, 0, None).with_columns(self.columns(), 0)
+    pub(crate) fn reader(&self) -> FileReader {
+        FileReader::new(MemoryInput::FORMAT, None, 0, None).with_columns(self.columns().map(|frame| frame.rows_from(0)))
     }
 
     pub(crate) fn columns(&self) -> Option<ColumnarInput> {

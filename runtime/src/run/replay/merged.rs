@@ -122,17 +122,17 @@ impl MergedReplay {
         merge.dataset = from.dataset.clone();
         let start = FileProgress::default();
         for file @ InputFile { path, event, .. } in inputs.files.iter().filter(|file| file.is_for(plan)) {
-            let reader = WholeFile::open(path).map_err(|error| InputError::file(path, error))?;
-            if reader.is_pipe() && from.checkpoints.is_some() {
+            let bytes = WholeFile::open(path).map_err(|error| InputError::file(path, error))?;
+            if bytes.is_pipe() && from.checkpoints.is_some() {
                 return Err(InputError::NotSeekable(path.clone()));
             }
             let name = path.to_string_lossy();
-            let cutter = merge.cutter(&name, file.format_in(plan), &start);
-            merge.add_with_cutter(&name, event.clone(), reader, cutter, &start);
+            let reader = merge.reader(&name, file.format_in(plan), &start);
+            merge.add_with_reader(&name, event.clone(), bytes, reader, &start);
         }
         for input in &inputs.memory {
             let text = WholeFile::Packed(input.text());
-            merge.add_with_cutter(&input.name, None, text, input.cutter(), &start);
+            merge.add_with_reader(&input.name, None, text, input.reader(), &start);
         }
         let mut records = OrderedRecords::new(merge, inputs.sorts, &from.cancel)?;
         let mut position = 0;

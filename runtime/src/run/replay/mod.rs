@@ -1,19 +1,12 @@
 //! The replay intake: splits a file or standard input into numbered chunks of whole records.
 //!
-//! ```text
-//! file ──read──┐
-//!              ├─► ChunkCutter ─► chunk n ─► (outside of the lock) decoder
-//! pipe ─thread─┘
-//! ```
-//! Files are read by the pulling thread. A pipe may block, so a dedicated thread reads it, and buffered records are
-//! emitted as soon as it has no more data. Invariant: the concatenated chunks equal the input, except that oversized
-//! lines are truncated. Memory use does not grow with the input.
+//! Buffered records of a pipe are emitted as soon as it has no more data. Invariant: the concatenated chunks equal the
+//! input, except that oversized lines are truncated. Memory use does not grow with the input.
 
-mod batch_order;
+mod bytes;
 mod inputs;
 mod memory;
 mod merged;
-mod pipe;
 mod places;
 mod shown;
 pub mod side_inputs;
@@ -21,32 +14,26 @@ pub mod stoppable;
 
 use crate::checkpoint::{Checkpoints, FilePosition, InputPosition};
 use crate::intake::in_turn;
-use crate::reader::chunks::ChunkCutter;
 use crate::reader::dataset::Dataset;
-use crate::reader::unpack::UnpackedFile;
 use crate::recording::{RecordingReader, starts_recording};
-use crate::support::error::{InputError, TextError};
+use crate::support::error::InputError;
 use crate::support::reporter::Reporter;
 use crate::support::stop::Stop;
-use batch_order::{BatchOrder, OrderedFile};
+use self::bytes::{InputBytes, OpenBytes};
 pub use inputs::{FileInputs, OpenInputs};
 pub use memory::{MemoryContent, MemoryInput};
 use merged::MergedReplay;
 pub use merged::{InputFile, MergedInputs};
 use parking_lot::Mutex;
-use pipe::{Pipe, PipeRead};
 pub use places::{RecordPlace, RecordPlaces};
 use rarog_dataflow::batch::Chunk;
 use rarog_dataflow::decode::{DecodedChunk, Decoder, TextChunk, TextSyntax, TimeCarryChain, batch_offset_after};
 use rarog_dataflow::rt::{ChunkParts, Intake, PullResult};
 use rarog_dataflow::run::EmissionPace;
 use rarog_dataflow::state::files;
-use rarog_dataflow::text::TextFormat;
+use rarog_dataflow::text::{BatchOrder, FileReader, TextFormat};
 use rarog_plan::plan::Plan;
 use side_inputs::TableFiles;
-use std::fs::File;
-use std::io::{ErrorKind, Seek, SeekFrom};
-use std::os::fd::AsFd;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -89,7 +76,6 @@ struct ReplayShared {
 struct ReplayState {
     tables: TableFiles,
     source: ReplayInput,
-    cutter: ChunkCutter,
     seq: u64,
     /// Whether the last chunk has been emitted.
     ended: bool,
@@ -134,30 +120,9 @@ pub struct ReplayStart {
 }
 
 enum ReplayInput {
-    File(File),
-    Ordered(OrderedFile),
-    Unpacked(UnpackedFile),
-    Pipe(Pipe),
+    Single(InputBytes, Box<FileReader>),
     Merged(Box<MergedReplay>),
     Recorded(Box<RecordingReader>),
-}
-
-/// Opens the input and returns it with its size, if known.
-fn open(input: &Path) -> Result<(ReplayInput, Option<u64>), InputError> {
-    let failed = |error: std::io::Error| InputError::file(input, error);
-    let file = if files::is_stdin(input) {
-        File::from(std::io::stdin().as_fd().try_clone_to_owned().map_err(failed)?)
-    } else {
-        File::open(input).map_err(failed)?
-    };
-    let metadata = file.metadata().map_err(failed)?;
-    if metadata.is_dir() {
-        return Err(failed(ErrorKind::IsADirectory.into()));
-    }
-    if metadata.is_file() {
-        return Ok((ReplayInput::File(file), Some(metadata.len())));
-    }
-    Ok((ReplayInput::Pipe(Pipe::new(file).map_err(failed)?), None))
 }
 
 impl Replay {
@@ -170,39 +135,19 @@ impl Replay {
         batch_rows: Option<usize>,
         from: ReplayStart,
     ) -> Result<Replay, InputError> {
-        let ReplayStart { position, checkpoints, .. } = &from;
-        let failed = |error: std::io::Error| InputError::file(input, error);
-        let columnar = from.dataset.columns(input);
-        let (mut source, total) = match UnpackedFile::open(input, position.offset).map_err(failed)? {
-            Some(file) => {
-                (ReplayInput::Unpacked(file), columnar.as_ref().and(input.metadata().ok()).map(|of| of.len()))
-            }
-            None => open(input)?,
-        };
-        let mut order = None;
-        // Standard input is never reordered, even if it is a file.
-        if let (ReplayInput::File(file), Some(TextFormat::Evt), false) = (&source, format, files::is_stdin(input)) {
-            order = BatchOrder::of(file).map_err(failed)?.map(Arc::new);
+        let position = &from.position;
+        let OpenBytes { bytes, mut length, order } =
+            OpenBytes::at(input, format, position.offset).map_err(|error| InputError::file(input, error))?;
+        if matches!(bytes, InputBytes::Pipe { .. }) && from.checkpoints.is_some() {
+            return Err(InputError::NotSeekable(input.into()));
         }
-        source = match (source, &order) {
-            (ReplayInput::File(file), Some(order)) => {
-                ReplayInput::Ordered(OrderedFile::new(file, order.clone(), position.offset))
-            }
-            (source, _) => source,
-        };
-        match &mut source {
-            ReplayInput::File(file) if !files::is_stdin(input) => {
-                file.seek(SeekFrom::Start(position.offset)).map_err(failed)?;
-            }
-            ReplayInput::Pipe(_) if checkpoints.is_some() => {
-                return Err(InputError::NotSeekable(input.into()));
-            }
-            _ => {}
+        let rows = from.dataset.columns(input).map(|file| file.rows_from(position.offset));
+        if rows.is_some() {
+            length = input.metadata().ok().map(|file| file.len());
         }
         let name = if files::is_stdin(input) { "standard input".to_string() } else { input.display().to_string() };
-        let cutter = ChunkCutter::new(format, batch_rows, position.offset, position.form.clone());
-        let cutter = cutter.with_columns(columnar, position.offset);
-        Ok(Replay::new(name, source, total, cutter, order, &plan, from))
+        let reader = FileReader::new(format, batch_rows, position.offset, position.form.clone()).with_columns(rows);
+        Ok(Replay::new(name, ReplayInput::Single(bytes, Box::new(reader)), length, order, &plan, from))
     }
 
     /// Opens inputs that are in memory, merged by event time, or sorted. Sorting reads them completely.
@@ -216,24 +161,23 @@ impl Replay {
             && inputs.files.is_empty()
             && !inputs.sorts
         {
-            let source = ReplayInput::Unpacked(input.text());
-            return Ok(Replay::new(input.name.clone(), source, None, input.cutter(), None, plan, from));
+            let source = ReplayInput::Single(InputBytes::File(Box::new(input.text())), Box::new(input.reader()));
+            return Ok(Replay::new(input.name.clone(), source, None, None, plan, from));
         }
         let source = ReplayInput::Merged(Box::new(MergedReplay::open(inputs, plan, batch_rows, &from)?));
-        Ok(Replay::new(inputs.name(), source, inputs.bytes(), ChunkCutter::new(None, None, 0, None), None, plan, from))
+        Ok(Replay::new(inputs.name(), source, inputs.bytes(), None, plan, from))
     }
 
     fn recorded(inputs: &MergedInputs, reader: RecordingReader, from: ReplayStart) -> Replay {
         let plan = reader.plan().clone();
         let source = ReplayInput::Recorded(Box::new(reader));
-        Replay::new(inputs.name(), source, inputs.bytes(), ChunkCutter::new(None, None, 0, None), None, &plan, from)
+        Replay::new(inputs.name(), source, inputs.bytes(), None, &plan, from)
     }
 
     fn new(
         name: String,
         source: ReplayInput,
         total: Option<u64>,
-        cutter: ChunkCutter,
         order: Option<Arc<BatchOrder>>,
         plan: &Plan,
         from: ReplayStart,
@@ -245,16 +189,21 @@ impl Replay {
                 reporter.report(note);
             }
         }
-        let decoder = match source {
-            ReplayInput::Merged(_) | ReplayInput::Recorded(_) => Decoder::new(plan),
-            _ => Decoder::new(plan).with_input_event(from.event.as_deref()).with_input_path(&name),
+        let mut decoder = Decoder::new(plan);
+        let source = match source {
+            ReplayInput::Single(bytes, reader) => {
+                decoder = decoder.with_input_event(from.event.as_deref()).with_input_path(&name);
+                let reader = reader.for_reading(&decoder, decoder.input_reading());
+                ReplayInput::Single(bytes, Box::new(reader.with_chunk_bytes(decoder.chunk_bytes())))
+            }
+            other => other,
         };
+        let is_recorded = matches!(source, ReplayInput::Recorded(_));
         decoder.readings().restore(&position.codecs);
         let state = ReplayState {
-            parts: ChunkParts::new(pace.clone()).filter(|_| !matches!(source, ReplayInput::Recorded(_))),
+            parts: if is_recorded { None } else { ChunkParts::new(pace.clone()) },
             tables,
             source,
-            cutter: cutter.for_reading(&decoder, decoder.input_reading()).with_chunk_bytes(decoder.chunk_bytes()),
             seq: chunk,
             ended: false,
             carry_chain: TimeCarryChain::starting_at(position.time),
@@ -300,73 +249,35 @@ impl Replay {
     }
 }
 
-enum ReadResult {
-    /// Records, and whether they are the last.
-    Chunk(TextChunk, bool),
-    /// No data is available yet.
-    Nothing,
-    Failed(InputError),
-}
-
 impl ReplayShared {
-    /// Reads until there is a chunk.
-    fn next(&self, state: &mut ReplayState) -> ReadResult {
-        let failed = |error: TextError| ReadResult::Failed(InputError::Text { name: self.name.clone(), error });
-        loop {
-            let quiet = match &mut state.source {
-                ReplayInput::Merged(merged) => {
-                    let part = merged.next(self.pace.records(), &self.read);
-                    return part.map_or_else(ReadResult::Failed, |(part, is_last)| ReadResult::Chunk(part, is_last));
-                }
-                // All its chunks have been returned.
-                ReplayInput::Recorded(_) => return ReadResult::Chunk(empty_chunk(state), true),
-                ReplayInput::File(_) | ReplayInput::Ordered(_) | ReplayInput::Unpacked(_) => false,
-                ReplayInput::Pipe(pipe) => pipe.is_quiet(),
-            };
-            state.cutter.limit(self.pace.records());
-            match state.cutter.cut(quiet, || self.spare.lock().pop()) {
-                Ok(Some(chunk)) => {
-                    self.report_format(&mut state.cutter, &chunk);
-                    if let Some((share, total)) = state.cutter.share_of_rows().zip(self.total) {
-                        self.read.store((share * total as f64) as u64, Ordering::Relaxed);
-                    }
-                    return ReadResult::Chunk(chunk, state.cutter.is_empty());
-                }
-                Ok(None) => {}
-                Err(cause) => return failed(cause),
-            }
-            let read = match &mut state.source {
-                ReplayInput::File(file) => state.cutter.read_from(file),
-                ReplayInput::Ordered(file) => state.cutter.read_from(file),
-                ReplayInput::Unpacked(file) => state.cutter.read_from(file),
-                ReplayInput::Merged(_) | ReplayInput::Recorded(_) => unreachable!("it has no cutter"),
-                ReplayInput::Pipe(pipe) => match pipe.take() {
-                    PipeRead::Bytes(bytes) => {
-                        state.cutter.push(&bytes);
-                        Ok(bytes.len())
-                    }
-                    PipeRead::Nothing if state.cutter.wait() => Ok(0),
-                    PipeRead::Nothing => return ReadResult::Nothing,
-                    PipeRead::End => {
-                        state.cutter.end();
-                        Ok(0)
-                    }
-                    PipeRead::Failed(error) => Err(error),
-                },
-            };
-            let read = match read {
-                Ok(count) => count,
-                Err(error) if error.kind() == ErrorKind::Interrupted => 0,
-                Err(error) => return failed(error.into()),
-            };
-            self.read.fetch_add(read as u64, Ordering::Relaxed);
+    /// Returns the next records and whether they are the last, or `None` if a pipe has none yet.
+    fn next(&self, state: &mut ReplayState) -> Result<Option<(TextChunk, bool)>, InputError> {
+        let (bytes, reader) = match &mut state.source {
+            ReplayInput::Single(bytes, reader) => (bytes, reader),
+            ReplayInput::Merged(merged) => return merged.next(self.pace.records(), &self.read).map(Some),
+            // All its chunks have been returned.
+            ReplayInput::Recorded(_) => return Ok(Some((empty_chunk(state), true))),
+        };
+        reader.limit(self.pace.records());
+        if reader.spare.is_none() {
+            reader.spare = self.spare.lock().pop();
         }
+        let part = reader.next(|reader| bytes.supply(reader));
+        let part = part.map_err(|error| InputError::Text { name: self.name.clone(), error })?;
+        self.report_format(reader, part.as_ref());
+        let read = match reader.share_of_rows().zip(self.total) {
+            Some((share, total)) => (share * total as f64) as u64,
+            None => reader.position().min(self.total.unwrap_or(u64::MAX)),
+        };
+        self.read.store(read, Ordering::Relaxed);
+        let is_last = reader.is_empty();
+        Ok(part.or_else(|| is_last.then(|| empty_chunk(state))).map(|part| (part, is_last)))
     }
 
     /// Logs the detected input format once it is known.
-    fn report_format(&self, cutter: &mut ChunkCutter, chunk: &TextChunk) {
-        let mut notes = cutter.notes(&self.name, &self.decoder, None);
-        if chunk.offset <= BOM_BYTES && starts_recording(&chunk.text) {
+    fn report_format(&self, reader: &mut FileReader, part: Option<&TextChunk>) {
+        let mut notes = reader.notes(&self.name, &self.decoder, None);
+        if part.is_some_and(|part| part.offset <= BOM_BYTES && starts_recording(&part.text)) {
             notes.push(inputs::plain_recording_warning(&self.name));
         }
         if let Some(reporter) = &self.reporter {
@@ -473,7 +384,7 @@ impl ReplayShared {
             chunk.barrier = checkpoints.begin(chunk.seq, false);
             let path = self.name.clone();
             let offset = state.position();
-            let form = state.cutter.form().cloned();
+            let form = state.reader().and_then(FileReader::form).cloned();
             let ordered = self.order.as_ref().map(|order| order.length());
             // The reordered stream may have a final line terminator that the file lacks.
             let offset = ordered.map_or(offset, |length| offset.min(length));
@@ -496,11 +407,7 @@ impl ReplayShared {
                 places.add(&part, &decoded);
             }
             if let Some(order) = &inner.order {
-                let places = decoded.dead.iter_mut().map(|dead| &mut dead.position);
-                let places = places.chain(decoded.remarks.iter_mut().map(|remark| &mut remark.position));
-                for place in places.flatten() {
-                    *place = order.in_file(*place);
-                }
+                order.restore_positions(&mut decoded);
             }
             // These chunks bring their own buffers, so the pool would only grow.
             if !matches!(part.syntax, TextSyntax::Mixed(_) | TextSyntax::Columns(_)) {
@@ -526,8 +433,12 @@ impl ReplayState {
         match &self.source {
             ReplayInput::Merged(merged) => merged.position,
             ReplayInput::Recorded(reader) => reader.position(),
-            _ => self.cutter.position(),
+            ReplayInput::Single(_, reader) => reader.position(),
         }
+    }
+
+    fn reader(&self) -> Option<&FileReader> {
+        if let ReplayInput::Single(_, reader) = &self.source { Some(reader) } else { None }
     }
 }
 
@@ -567,14 +478,10 @@ impl Replay {
             return part;
         }
         let (part, end) = match self.inner.next(&mut state) {
-            ReadResult::Chunk(part, end) => (part, end),
-            ReadResult::Nothing if state.cutter.holds_lines() => return PullResult::Later(HELD_LINES_POLL),
-            ReadResult::Nothing => return PullResult::Pending,
-            ReadResult::Failed(error) => {
-                state.ended = true;
-                *self.inner.failure.lock() = Some(error.to_string());
-                return PullResult::End;
-            }
+            Ok(Some(next)) => next,
+            Ok(None) if state.reader().is_some_and(FileReader::holds_lines) => return PullResult::Later(HELD_LINES_POLL),
+            Ok(None) => return PullResult::Pending,
+            Err(error) => return self.inner.yield_decoded(&mut state, Err(error)),
         };
         if state.parts.is_none() {
             state.ended = end;
@@ -597,8 +504,8 @@ impl Intake for Replay {
     }
 
     fn on_data(&self, wake: Box<dyn Fn() + Send + Sync>) {
-        if let ReplayInput::Pipe(pipe) = &self.inner.state.lock().source {
-            pipe.on_data(wake);
+        if let ReplayInput::Single(InputBytes::Pipe { wakers, .. }, _) = &self.inner.state.lock().source {
+            wakers.add(wake);
         }
     }
 }

@@ -4,7 +4,7 @@
 //! rows advance no clock, so they never make an event late.
 
 use super::{FileInputs, MemoryInput};
-use crate::reader::chunks::text_format;
+use crate::reader::text_format;
 use crate::reader::table_text::TableText;
 use crate::recording::{RecordedNotes, has_notes};
 use crate::run::enrichment::Enrichment;

@@ -7,9 +7,6 @@ use rarog_plan::plan::{ColumnDef, Connector, Expr, Function, Input, Layout, Node
 use rarog_plan::span::Span;
 use rarog_plan::value::{Type, Value};
 use rarog_testkit::{Scratch, assert_fails};
-use std::io::Write;
-use std::sync::mpsc;
-use std::time::Duration;
 
 fn plan() -> Arc<Plan> {
     let column = ColumnDef { name: "i".into(), ty: Type::Any, keep_null: false, hidden: false };
@@ -173,22 +170,6 @@ fn out_of_order_decoding_preserves_times() {
     let times: Vec<i64> =
         chunks.iter().flat_map(|decoded| decoded.inputs[0].iter().flat_map(|rows| rows.time.to_vec())).collect();
     assert_eq!(times, expected);
-}
-
-#[test]
-fn pipe_wakes_reader_on_data_and_eof() {
-    let (reader, mut writer) = std::io::pipe().expect("there are pipes");
-    let pipe = Pipe::new(reader).expect("a thread can start");
-    let (woken, wakes) = mpsc::channel();
-    let woken = Mutex::new(woken);
-    pipe.on_data(Box::new(move || _ = woken.lock().send(())));
-    assert!(matches!(pipe.take(), PipeRead::Nothing));
-    writer.write_all(b"hello\n").expect("the pipe is open");
-    wakes.recv_timeout(Duration::from_secs(60)).expect("the pipe has data");
-    assert!(matches!(pipe.take(), PipeRead::Bytes(bytes) if bytes == b"hello\n"));
-    drop(writer);
-    wakes.recv_timeout(Duration::from_secs(60)).expect("the pipe has ended");
-    assert!(matches!(pipe.take(), PipeRead::End));
 }
 
 #[test]

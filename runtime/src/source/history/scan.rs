@@ -4,7 +4,7 @@ use super::key_ends::{KeyEnds, MAX_KEYS};
 use super::recent::{MAX_RECENT, RecentEvents};
 use super::{HistoryCursor, HistoryPosition, HistoryProgress, HistorySource, LiveOverlap};
 use crate::reader::FileProgress;
-use crate::reader::chunks::text_format;
+use crate::reader::text_format;
 use crate::reader::dataset::Dataset;
 use crate::reader::merge::{ByteSource, CHUNK_RECORDS, FileMerge, OrderedRecords, SortedRecords, TieOrder};
 use crate::reader::unpack::WholeFile;

@@ -6,7 +6,7 @@ use rarog_dataflow::decode::{Decoder, TimeCarryChain};
 use rarog_dataflow::encode::record_json;
 use rarog_lang::compile::{CompileOptions, compile};
 use rarog_lang::plan::Plan;
-use rarog_runtime::reader::chunks::ChunkCutter;
+use rarog_dataflow::text::{FileReader, Supply};
 use rarog_runtime::reader::unpack::columnar::ColumnarInput;
 use rarog_testkit::checkout;
 use std::fs;
@@ -30,10 +30,10 @@ pub static COLUMNAR: Target = Target {
     run: |input| {
         let Some(file) = ColumnarInput::of_bytes(&input.to_vec().into()) else { return };
         let decoder = Decoder::new(&PLAN);
-        let cutter = ChunkCutter::new(None, Some(100), 0, None).with_columns(Some(file), 0);
-        let mut cutter = cutter.for_reading(&decoder, &decoder.readings().of_lines(None));
+        let reader = FileReader::new(None, Some(100), 0, None).with_columns(Some(file.rows_from(0)));
+        let mut reader = reader.for_reading(&decoder, &decoder.readings().of_lines(None));
         for _ in 0..MAX_CHUNKS {
-            let Ok(Some(part)) = cutter.cut(false, || None) else { return };
+            let Ok(Some(part)) = reader.next(|_| Ok(Supply::End)) else { return };
             let decoded = decoder.text(Chunk::default(), &part, 0, &TimeCarryChain::default().carry());
             for (rows, input) in decoded.inputs.iter().zip(&PLAN.inputs) {
                 let Some(rows) = rows else { continue };

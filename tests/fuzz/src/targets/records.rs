@@ -7,7 +7,7 @@ use rarog_dataflow::encode::record_json;
 use rarog_dataflow::text::TextFormat;
 use rarog_lang::compile::{CompileOptions, compile};
 use rarog_lang::plan::Plan;
-use rarog_runtime::reader::chunks::ChunkCutter;
+use rarog_dataflow::text::FileReader;
 use std::sync::{Arc, LazyLock};
 
 /// Lines of `.evt`.
@@ -279,14 +279,12 @@ fn read(input: &[u8], format: Option<TextFormat>) {
 fn in_chunks(input: &[u8], format: Option<TextFormat>, rows: Option<usize>) -> Result<TextSummary, String> {
     let decoder = Decoder::new(&PLAN);
     let mut carries = TimeCarryChain::default();
-    let mut cutter = ChunkCutter::new(format, rows, 0, None);
-    cutter.push(input);
-    cutter.end();
+    let mut reader = FileReader::new(format, rows, 0, None);
+    let mut rest = input;
     let mut summary = TextSummary::default();
     let mut batch = 0;
     let mut chunks = 0;
-    while !cutter.is_empty() {
-        let part = cutter.cut(false, || None).map_err(|error| error.to_string())?.expect("nothing more will come");
+    while let Some(part) = reader.next(|reader| Ok(reader.take_from(&mut rest))).map_err(|error| error.to_string())? {
         chunks += 1;
         assert!(chunks <= input.len() + 1, "chunking does not terminate");
         let decoded = decoder.text(Chunk::default(), &part, batch, &carries.carry());

@@ -10,9 +10,10 @@ use bytes::Bytes;
 pub(crate) use partitions::{FilePartitions, KeyType, LoggedValue, is_null_folder, key_folders};
 use rarog_connectors::file_input::{ColumnarFormat, Packing};
 #[cfg(feature = "parquet")]
-pub(crate) use reader::ColumnarReader;
+use reader::ColumnarReader;
 #[cfg(feature = "parquet")]
 pub use reader::DataFrame;
+use rarog_dataflow::text::ColumnarRows;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -44,6 +45,11 @@ impl ColumnarInput {
         })
     }
 
+    /// Returns its rows from a position on.
+    pub fn rows_from(self, position: u64) -> Box<dyn ColumnarRows> {
+        Box::new(ColumnarReader::new(self, position))
+    }
+
     pub fn of_frame(frame: Arc<DataFrame>) -> ColumnarInput {
         ColumnarInput {
             format: ColumnarFormat::ArrowStream,
@@ -58,38 +64,44 @@ impl ColumnarInput {
 #[cfg(not(feature = "parquet"))]
 pub use left_out::MissingFrame as DataFrame;
 #[cfg(not(feature = "parquet"))]
-pub(crate) use left_out::MissingReader as ColumnarReader;
+use left_out::MissingReader as ColumnarReader;
 
 #[cfg(not(feature = "parquet"))]
 mod left_out {
     use super::ColumnarInput;
-    use rarog_dataflow::decode::{ColumnBatch, ColumnRequest};
+    use rarog_dataflow::decode::{ColumnBatch, Decoder, TopicReading};
+    use rarog_dataflow::text::ColumnarRows;
     use std::io;
 
     pub enum MissingFrame {}
 
-    #[derive(Default)]
-    pub(crate) struct MissingReader {
-        pub request: ColumnRequest,
-        pub position: u64,
-        pub rows: Option<u64>,
-        pub notes: Vec<String>,
-        pub warnings: Vec<String>,
-    }
+    pub(super) struct MissingReader;
 
     impl MissingReader {
         pub fn new(_: ColumnarInput, _: u64) -> MissingReader {
-            MissingReader::default()
+            MissingReader
         }
+    }
 
-        pub fn next(&mut self, _: usize) -> io::Result<Option<ColumnBatch>> {
+    impl ColumnarRows for MissingReader {
+        fn select(&mut self, _: &Decoder, _: &TopicReading) {}
+
+        fn next(&mut self, _: usize) -> io::Result<Option<ColumnBatch>> {
             Err(io::Error::other("this build cannot read Parquet and Arrow files; build it with --features parquet"))
         }
 
-        pub fn event(&self) -> Option<&str> {
+        fn position(&self) -> u64 {
+            0
+        }
+
+        fn count(&self) -> Option<u64> {
             None
         }
 
-        pub fn close(&mut self) {}
+        fn take_notes(&mut self) -> (Vec<String>, Vec<String>) {
+            Default::default()
+        }
+
+        fn close(&mut self) {}
     }
 }

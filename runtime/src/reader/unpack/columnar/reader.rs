@@ -13,7 +13,8 @@ use parquet::file::metadata::{ColumnChunkMetaData, ParquetMetaData};
 use parquet::file::reader::{ChunkReader, Length};
 use parquet::schema::types::ColumnDescPtr;
 use rarog_connectors::file_input::ColumnarFormat;
-use rarog_dataflow::decode::{ColumnBatch, ColumnRequest};
+use rarog_dataflow::decode::{ColumnBatch, ColumnRequest, Decoder, TopicReading};
+use rarog_dataflow::text::ColumnarRows;
 use rarog_plan::value::Type;
 use serde_json::Value;
 use std::cell::Cell;
@@ -44,15 +45,15 @@ pub struct DataFrame {
     pub event: Option<String>,
 }
 
-pub(crate) struct ColumnarReader {
+pub(super) struct ColumnarReader {
     input: ColumnarInput,
-    pub request: ColumnRequest,
+    request: ColumnRequest,
     /// The next row.
-    pub position: u64,
+    position: u64,
     /// The number of rows, if the file states it and has been opened.
-    pub rows: Option<u64>,
-    pub notes: Vec<String>,
-    pub warnings: Vec<String>,
+    rows: Option<u64>,
+    notes: Vec<String>,
+    warnings: Vec<String>,
     /// The columns that come from the path. `None` until the file has been opened.
     constants: Option<Vec<(Arc<str>, Value)>>,
     batches: Option<OpenBatches>,
@@ -313,6 +314,45 @@ fn has_local_times(ty: &DataType) -> bool {
     }
 }
 
+impl ColumnarRows for ColumnarReader {
+    fn select(&mut self, decoder: &Decoder, reading: &TopicReading) {
+        let of_event = self.event().map(|event| decoder.readings().of_event(event));
+        self.request = decoder.column_request(of_event.as_ref().unwrap_or(reading));
+    }
+
+    fn next(&mut self, most: usize) -> io::Result<Option<ColumnBatch>> {
+        // The libraries panic on some damaged files.
+        let read = catch_quietly(|| self.read(most));
+        read.unwrap_or_else(|| Err("its data is inconsistent".into())).map_err(|error| {
+            let name = if self.input.format == ColumnarFormat::Parquet { "Parquet" } else { "Arrow" };
+            let cause = error.to_string();
+            if cause.starts_with("column ") || self.input.frame.is_some() {
+                return invalid(cause);
+            }
+            let cause = cause.replace("Parquet argument error: ", "").replace("Parquet error: ", "");
+            invalid(format_args!(
+                "this {name} file is damaged or incomplete, or uses an unsupported feature ({cause}); write or copy it again"
+            ))
+        })
+    }
+
+    fn position(&self) -> u64 {
+        self.position
+    }
+
+    fn count(&self) -> Option<u64> {
+        self.rows
+    }
+
+    fn take_notes(&mut self) -> (Vec<String>, Vec<String>) {
+        (std::mem::take(&mut self.notes), std::mem::take(&mut self.warnings))
+    }
+
+    fn close(&mut self) {
+        self.batches = None;
+    }
+}
+
 impl ColumnarReader {
     pub fn new(input: ColumnarInput, position: u64) -> ColumnarReader {
         ColumnarReader {
@@ -330,30 +370,8 @@ impl ColumnarReader {
     }
 
     /// Returns the event type that was given for its rows.
-    pub fn event(&self) -> Option<&str> {
+    fn event(&self) -> Option<&str> {
         self.input.frame.as_ref()?.event.as_deref()
-    }
-
-    /// Frees the buffers until the next read.
-    pub fn close(&mut self) {
-        self.batches = None;
-    }
-
-    /// Returns up to `most` rows, or `None` at the end.
-    pub fn next(&mut self, most: usize) -> io::Result<Option<ColumnBatch>> {
-        // The libraries panic on some damaged files.
-        let read = catch_quietly(|| self.read(most));
-        read.unwrap_or_else(|| Err("its data is inconsistent".into())).map_err(|error| {
-            let name = if self.input.format == ColumnarFormat::Parquet { "Parquet" } else { "Arrow" };
-            let cause = error.to_string();
-            if cause.starts_with("column ") || self.input.frame.is_some() {
-                return invalid(cause);
-            }
-            let cause = cause.replace("Parquet argument error: ", "").replace("Parquet error: ", "");
-            invalid(format_args!(
-                "this {name} file is damaged or incomplete, or uses an unsupported feature ({cause}); write or copy it again"
-            ))
-        })
     }
 
     fn read(&mut self, most: usize) -> ColumnarResult<Option<ColumnBatch>> {

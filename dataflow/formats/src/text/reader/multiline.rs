@@ -1,7 +1,7 @@
 //! Joins lines into records, each of which starts with a line that matches a pattern.
 
-use rarog_dataflow::decode::{TextChunk, TextSyntax};
-use rarog_dataflow::limits::message_bytes;
+use crate::decode::{TextChunk, TextSyntax};
+use rarog_columns::limits::message_bytes;
 use rarog_plan::eval::builtin::patterns;
 use rarog_plan::plan::Subscription;
 use regex::Regex;

@@ -1,38 +1,67 @@
-//! Splits a file or pipe into chunks of whole records, in any supported format.
+//! The one reader of files: `--input`, sources, tables and sessions all get their records from it.
 //!
 //! ```text
-//!             ┌─ lines in UTF-8 ─► Blocks ──────┐
-//! bytes ─ head┤                                 ├─► TextChunk ─► decoder
-//!             └─ CSV, UTF-16, … ─► TextCutter ──┘
+//!                      ┌─ lines in UTF-8 ─► Blocks ──────┐
+//! supply ─► bytes ─ head┤                                 ├─► TextChunk ─► decoder
+//!                      └─ CSV, UTF-16, … ─► TextCutter ──┘
 //! ```
-//! A columnar file is read by its cutter instead. The format is detected from the first bytes. A resumed run starts after them, so it takes the format from its
-//! checkpoint.
+//! The format is detected from the first bytes. A resumed run starts after them, so it takes the format from its
+//! checkpoint. A columnar file needs no bytes: it is read through [`ColumnarRows`].
 
 mod blocks;
+mod detection;
 mod multiline;
 
-use crate::reader::unpack::columnar::{ColumnarInput, ColumnarReader};
-use crate::support::error::TextError;
+use super::{FrameCutter, TextCutter, TextFormat};
+use crate::codec::{self, Codec};
+use crate::decode::csv::WantedColumns;
+use crate::decode::{ColumnBatch, Decoder, TEXT_CHUNK_BYTES, TextChunk, TextForm, TextSyntax, TopicReading};
+use crate::encoding::TextEncoding;
 use blocks::{Blocks, READ_BYTES};
 use multiline::LineJoiner;
-use rarog_connectors::text::LineFormat;
-use rarog_dataflow::codec::{self, Codec};
-use rarog_dataflow::decode::csv::WantedColumns;
-use rarog_dataflow::decode::{Decoder, TEXT_CHUNK_BYTES, TextChunk, TextForm, TextSyntax, TopicReading};
-use rarog_dataflow::encoding::TextEncoding;
-use rarog_dataflow::text::{FormGuess, FrameCutter, TextCutter, TextFormat, guess};
 use rarog_plan::codec::Framing;
-use std::io::{self, Read};
-
-/// The step by which format detection extends its sample.
-const GUESS_BYTES: usize = 64 * 1024;
-/// The maximum sample size for format detection, which is the maximum record size.
-const GUESS_LIMIT_BYTES: usize = 1024 * 1024;
+use std::io::{self, ErrorKind, Read};
 
 /// The maximum number of codec payloads per chunk.
 const FRAMES: usize = 8192;
 
-pub struct ChunkCutter {
+/// What the input of a [`FileReader`] has done when it was asked for bytes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Supply {
+    /// It has pushed some.
+    Bytes,
+    /// It has more, but not at hand.
+    Pending,
+    /// It has no more until its writer adds some.
+    Idle,
+    End,
+}
+
+/// The rows of a Parquet file, an Arrow file or a data frame.
+pub trait ColumnarRows: Send + Sync {
+    /// Restricts the columns to those that the program needs.
+    fn select(&mut self, decoder: &Decoder, reading: &TopicReading);
+
+    /// Returns up to `most` rows, or `None` at the end.
+    fn next(&mut self, most: usize) -> io::Result<Option<ColumnBatch>>;
+
+    /// Returns the number of the next row.
+    fn position(&self) -> u64;
+
+    /// Returns the number of rows, if the file states it and has been opened.
+    fn count(&self) -> Option<u64>;
+
+    /// Takes the notes and the warnings about its columns.
+    fn take_notes(&mut self) -> (Vec<String>, Vec<String>);
+
+    /// Frees the buffers until the next read.
+    fn close(&mut self);
+}
+
+/// Turns the bytes of a file or pipe into chunks of whole records, in any supported format.
+pub struct FileReader {
+    /// A buffer that the next chunk may reuse.
+    pub spare: Option<Vec<u8>>,
     cutter: FormCutter,
     /// The number of records per chunk. `None` cuts by size.
     rows: Option<usize>,
@@ -57,6 +86,8 @@ pub struct ChunkCutter {
     /// The maximum number of records per chunk.
     max_records: usize,
     chunk_bytes: usize,
+    /// Whether it asks for bytes only when it has no complete record.
+    reads_lazily: bool,
     ended: bool,
 }
 
@@ -75,21 +106,22 @@ enum FormCutter {
     Lines(Box<Blocks>, TextSyntax),
     Text(Box<TextCutter>),
     Frames(FrameCutter),
-    Columns(Box<ColumnarReader>),
+    Columns(Box<dyn ColumnarRows>),
 }
 
-impl ChunkCutter {
-    /// Creates a cutter for a text read from `offset`, which must be a record boundary.
+impl FileReader {
+    /// Creates a reader for a text read from `offset`, which must be a record boundary.
     ///
     /// `form` is required when resuming a text that is not UTF-8 lines; at offset 0 it is detected. `rows` cuts by
     /// record count instead of by size.
-    pub fn new(format: Option<TextFormat>, rows: Option<usize>, offset: u64, form: Option<TextForm>) -> ChunkCutter {
+    pub fn new(format: Option<TextFormat>, rows: Option<usize>, offset: u64, form: Option<TextForm>) -> FileReader {
         let cutter = match &form {
             _ if offset == 0 => FormCutter::Unknown(Vec::new(), 0),
             Some(form) => of_form(form, rows, offset),
             None => lines(format != Some(TextFormat::Evt), rows, offset),
         };
-        ChunkCutter {
+        FileReader {
+            spare: None,
             cutter,
             rows,
             format,
@@ -103,17 +135,29 @@ impl ChunkCutter {
             codec: None,
             max_records: usize::MAX,
             chunk_bytes: TEXT_CHUNK_BYTES,
+            reads_lazily: false,
             ended: false,
         }
     }
 
-    /// Makes it read a columnar file, if there is one, from the row `offset`. It then needs no bytes.
-    pub fn with_columns(mut self, input: Option<ColumnarInput>, offset: u64) -> ChunkCutter {
-        if let Some(input) = input {
-            self.cutter = FormCutter::Columns(Box::new(ColumnarReader::new(input, offset)));
+    /// Creates a reader for UTF-8 lines of JSON or `.evt`, which detects nothing.
+    pub fn of_lines(syntax: TextSyntax) -> FileReader {
+        let cutter = FormCutter::Lines(Box::new(Blocks::new(None)), syntax);
+        FileReader { cutter, ..FileReader::new(None, None, 0, None) }
+    }
+
+    /// Makes it read a columnar file, if there is one. It then needs no bytes.
+    pub fn with_columns(mut self, rows: Option<Box<dyn ColumnarRows>>) -> FileReader {
+        if let Some(rows) = rows {
+            self.cutter = FormCutter::Columns(rows);
             self.form = None;
         }
         self
+    }
+
+    /// Makes it return the records that it has instead of filling a chunk. A merge holds a reader for each file.
+    pub fn lazy(self) -> FileReader {
+        FileReader { reads_lazily: true, ..self }
     }
 
     pub fn is_columnar(&self) -> bool {
@@ -130,14 +174,13 @@ impl ChunkCutter {
     /// Returns the share of a columnar file that has been cut, if that is known.
     pub fn share_of_rows(&self) -> Option<f64> {
         let FormCutter::Columns(reader) = &self.cutter else { return None };
-        Some(reader.position as f64 / reader.rows?.max(1) as f64)
+        Some(reader.position() as f64 / reader.count()?.max(1) as f64)
     }
 
     /// Takes the columns that the program needs, and the codec with which it reads the text.
-    pub fn for_reading(mut self, decoder: &Decoder, reading: &TopicReading) -> ChunkCutter {
+    pub fn for_reading(mut self, decoder: &Decoder, reading: &TopicReading) -> FileReader {
         if let FormCutter::Columns(reader) = &mut self.cutter {
-            let of_event = reader.event().map(|event| decoder.readings().of_event(event));
-            reader.request = decoder.column_request(of_event.as_ref().unwrap_or(reading));
+            reader.select(decoder, reading);
             return self;
         }
         self.columns = decoder.readings().columns(reading);
@@ -160,14 +203,14 @@ impl ChunkCutter {
     }
 
     /// For a text whose chunks go to the dataflow as they are.
-    pub fn with_chunk_bytes(self, chunk_bytes: usize) -> ChunkCutter {
-        ChunkCutter { chunk_bytes, ..self }
+    pub fn with_chunk_bytes(self, chunk_bytes: usize) -> FileReader {
+        FileReader { chunk_bytes, ..self }
     }
 
     /// Splits the text into payloads of a codec, unless its format is declared or it does not start like one.
-    pub fn with_codec(self, codec: Option<&'static Codec>) -> ChunkCutter {
+    pub fn with_codec(self, codec: Option<&'static Codec>) -> FileReader {
         let has_lines = codec.is_some_and(|codec| codec.info.framing == Framing::Lines);
-        ChunkCutter { format: self.format.or(has_lines.then_some(TextFormat::Lines)), codec, ..self }
+        FileReader { format: self.format.or(has_lines.then_some(TextFormat::Lines)), codec, ..self }
     }
 
     /// Takes the note on the detected format, and a warning if columns are missing. `reading` is `None` for a file that
@@ -178,10 +221,10 @@ impl ChunkCutter {
         notes.chain(warnings.into_iter().map(|text| format!("warning: {name}: {text}"))).collect()
     }
 
-    /// Like [`ChunkCutter::notes`], but returns the notes and the warnings without the file's name.
+    /// Like [`FileReader::notes`], but returns the notes and the warnings without the file's name.
     pub fn take_notes(&mut self, decoder: &Decoder, reading: Option<&TopicReading>) -> (Vec<String>, Vec<String>) {
         if let FormCutter::Columns(reader) = &mut self.cutter {
-            return (std::mem::take(&mut reader.notes), std::mem::take(&mut reader.warnings));
+            return reader.take_notes();
         }
         let Some(taken) = self.detection_note.take() else { return Default::default() };
         let missing = self.form().and_then(|form| decoder.missing_columns(reading, &form.syntax));
@@ -208,25 +251,50 @@ impl ChunkCutter {
         self.detection_note.take()
     }
 
-    /// Reads once and returns the number of bytes, which is 0 at the end of the input.
-    pub fn read_from(&mut self, input: &mut impl Read) -> io::Result<usize> {
-        let count = match &mut self.cutter {
-            FormCutter::Lines(blocks, _) => {
-                let count = input.read(blocks.room())?;
-                blocks.filled(count)
+    /// Returns the next chunk, or `None` if the input has ended or has no complete record for now. Calls `supply` for
+    /// bytes until a chunk is full or the input pauses. The last chunk may be empty.
+    pub fn next(
+        &mut self,
+        mut supply: impl FnMut(&mut FileReader) -> io::Result<Supply>,
+    ) -> io::Result<Option<TextChunk>> {
+        let mut quiet = self.reads_lazily;
+        while !self.is_empty() {
+            if let Some(chunk) = self.cut(quiet)? {
+                return Ok(Some(chunk));
             }
-            FormCutter::Columns(_) => return Ok(0),
-            FormCutter::Unknown(..) | FormCutter::Text(_) | FormCutter::Frames(_) => {
-                let mut bytes = vec![0; READ_BYTES];
-                let count = input.read(&mut bytes)?;
-                self.push(&bytes[..count]);
-                count
+            match supply(self)? {
+                Supply::Bytes => quiet = self.reads_lazily,
+                Supply::Pending | Supply::Idle if !quiet => quiet = true,
+                Supply::Idle if self.joiner.as_mut().is_some_and(LineJoiner::wait) => {}
+                Supply::Pending | Supply::Idle => break,
+                Supply::End => self.end(),
             }
-        };
-        if count == 0 {
-            self.end();
         }
-        Ok(count)
+        Ok(None)
+    }
+
+    /// Supplies bytes from a blocking reader, without copying lines.
+    pub fn read_from(&mut self, input: &mut impl Read) -> io::Result<Supply> {
+        let count = if let FormCutter::Lines(blocks, _) = &mut self.cutter {
+            input.read(blocks.room()).map(|count| blocks.filled(count))
+        } else {
+            let mut bytes = vec![0; READ_BYTES];
+            input.read(&mut bytes).inspect(|count| self.push(&bytes[..*count]))
+        };
+        match count {
+            Ok(0) => Ok(Supply::End),
+            Err(error) if error.kind() != ErrorKind::Interrupted => Err(error),
+            _ => Ok(Supply::Bytes),
+        }
+    }
+
+    /// Supplies the start of a text in memory, and removes it from `text`. Unlike [`FileReader::read_from`], it allocates
+    /// little for a short text.
+    pub fn take_from(&mut self, text: &mut &[u8]) -> Supply {
+        let (bytes, rest) = text.split_at(text.len().min(READ_BYTES));
+        self.push(bytes);
+        *text = rest;
+        if rest.is_empty() { Supply::End } else { Supply::Bytes }
     }
 
     /// Adds bytes.
@@ -240,8 +308,7 @@ impl ChunkCutter {
         }
     }
 
-    /// Marks the end of the input.
-    pub fn end(&mut self) {
+    fn end(&mut self) {
         self.ended = true;
         match &mut self.cutter {
             FormCutter::Unknown(..) | FormCutter::Columns(_) => {}
@@ -259,11 +326,6 @@ impl ChunkCutter {
     /// Returns whether it has the first lines of a record.
     pub fn holds_lines(&self) -> bool {
         self.joiner.as_ref().is_some_and(|joiner| joiner.position().is_some())
-    }
-
-    /// Notes that a live input has nothing more for now. Returns whether that completes a record.
-    pub fn wait(&mut self) -> bool {
-        self.joiner.as_mut().is_some_and(LineJoiner::wait)
     }
 
     fn is_all_cut(&self) -> bool {
@@ -286,18 +348,13 @@ impl ChunkCutter {
             FormCutter::Lines(blocks, _) => blocks.position(),
             FormCutter::Text(cutter) => cutter.position(),
             FormCutter::Frames(cutter) => cutter.position(),
-            FormCutter::Columns(reader) => reader.position,
+            FormCutter::Columns(reader) => reader.position(),
         }
     }
 
-    /// Cuts the next chunk if enough input is buffered; the last chunk may be empty. With `quiet`, any complete records
-    /// are enough. `spare` may supply a buffer for reuse.
-    pub fn cut(
-        &mut self,
-        quiet: bool,
-        spare: impl FnOnce() -> Option<Vec<u8>>,
-    ) -> Result<Option<TextChunk>, TextError> {
-        let mut chunk = self.cut_records(quiet, spare)?;
+    /// Cuts the next chunk if enough input is buffered. With `quiet`, any complete records are enough.
+    fn cut(&mut self, quiet: bool) -> io::Result<Option<TextChunk>> {
+        let mut chunk = self.cut_records(quiet)?;
         while self.verbatim == VerbatimLines::Yes
             && let is_complete = self.is_all_cut()
             && let Some(joiner) = &mut self.joiner
@@ -307,28 +364,25 @@ impl ChunkCutter {
             if chunk.is_some() || !has_lines {
                 break;
             }
-            chunk = self.cut_records(quiet, || None)?;
+            chunk = self.cut_records(quiet)?;
         }
         Ok(chunk)
     }
 
-    fn cut_records(
-        &mut self,
-        quiet: bool,
-        spare: impl FnOnce() -> Option<Vec<u8>>,
-    ) -> Result<Option<TextChunk>, TextError> {
+    fn cut_records(&mut self, quiet: bool) -> io::Result<Option<TextChunk>> {
         if let FormCutter::Unknown(head, examined) = &mut self.cutter {
             let head = std::mem::take(head);
             let examined = *examined;
             self.detect_format(head, examined)?;
         }
         let is_verbatim = self.verbatim == VerbatimLines::Yes;
+        let spare = || self.spare.take();
         let chunk = match &mut self.cutter {
             FormCutter::Unknown(..) => None,
             FormCutter::Columns(reader) => {
                 let batch = reader.next(self.max_records.min(self.rows.unwrap_or(usize::MAX)))?;
                 self.ended = batch.is_none();
-                let last = || TextChunk::lines(TextSyntax::JsonLines, Vec::new(), reader.position);
+                let last = || TextChunk::lines(TextSyntax::JsonLines, Vec::new(), reader.position());
                 Some(batch.map_or_else(last, TextChunk::of_columns))
             }
             FormCutter::Frames(cutter) => cutter.cut(self.max_records.min(self.rows.unwrap_or(FRAMES))),
@@ -353,91 +407,6 @@ impl ChunkCutter {
             TextSyntax::JsonLines if is_verbatim => TextChunk { syntax: TextSyntax::Verbatim, ..chunk },
             _ => chunk,
         }))
-    }
-
-    /// Detects the format in fixed-size steps, so that the result does not depend on read sizes.
-    fn detect_format(&mut self, mut head: Vec<u8>, mut examined: usize) -> Result<(), TextError> {
-        let zeros = head.iter().take_while(|byte| **byte == 0).count();
-        // UTF-16 can start with one NUL.
-        if let Some(hole) = self.hole.as_mut().filter(|hole| zeros > 1 || **hole > 0) {
-            head.drain(..zeros);
-            *hole += zeros as u64;
-        }
-        let hole = self.hole.unwrap_or(0);
-        let is_detected = self.verbatim == VerbatimLines::UnlessEvents;
-        if is_detected {
-            let Some(is_text) = is_plain_text(&head, self.ended) else {
-                self.cutter = FormCutter::Unknown(head, examined);
-                return Ok(());
-            };
-            self.verbatim = if is_text { VerbatimLines::Yes } else { VerbatimLines::No };
-        }
-        let is_verbatim = self.verbatim == VerbatimLines::Yes;
-        let format = if is_verbatim { Some(TextFormat::Lines) } else { self.format };
-        let framed = self.codec.filter(|codec| codec.info.framing == Framing::SelfDelimiting && self.format.is_none());
-        let found = loop {
-            if let Some(codec) = framed.filter(|_| FrameCutter::recognizes(&head)) {
-                let form =
-                    TextForm { encoding: TextEncoding::Utf8, syntax: TextSyntax::Frames(codec.info.name.into()) };
-                break FormGuess::Form { form, begin: 0, taken: None, warning: None };
-            }
-            let length = head.len().min(examined + GUESS_BYTES);
-            let is_whole = self.ended && length == head.len() || length >= GUESS_LIMIT_BYTES;
-            match guess(&head[..length], is_whole, format, &self.columns) {
-                FormGuess::Open if length == examined + GUESS_BYTES => examined = length,
-                found => break found,
-            }
-        };
-        let begin = match found {
-            FormGuess::Refused(cause) => return Err(TextError::UnsupportedFormat(cause)),
-            FormGuess::Open => {
-                self.cutter = FormCutter::Unknown(head, examined);
-                return Ok(());
-            }
-            FormGuess::Lines { json } => {
-                self.cutter = lines(json, self.rows, hole);
-                if is_detected && is_verbatim {
-                    // A resumed run does not see the first line, so it needs a form.
-                    self.form = Some(TextForm { encoding: TextEncoding::Utf8, syntax: TextSyntax::JsonLines });
-                }
-                0
-            }
-            FormGuess::Form { form, begin, taken, warning } => {
-                self.cutter = of_form(&form, self.rows, hole + begin);
-                self.form = Some(form);
-                self.detection_note = taken;
-                self.detection_warning = warning;
-                begin as usize
-            }
-        };
-        self.push(&head[begin..]);
-        if self.ended {
-            self.end();
-        }
-        Ok(())
-    }
-}
-
-/// Returns whether a text starts with something other than a JSON event, or `None` if its first line is incomplete.
-fn is_plain_text(head: &[u8], is_whole: bool) -> Option<bool> {
-    const EVENT_KEYS: [&str; 5] = ["value", "event_type", "@topic", "@payload", "@payload_hex"];
-    let head = head.strip_prefix("\u{feff}".as_bytes()).unwrap_or(head).trim_ascii_start();
-    let end = memchr::memchr(b'\n', head);
-    let line = &head[..end.or((is_whole || head.len() >= GUESS_LIMIT_BYTES).then_some(head.len()))?];
-    Some(match serde_json::from_slice::<serde_json::Value>(line) {
-        Ok(serde_json::Value::Object(members)) => !EVENT_KEYS.iter().any(|key| members.contains_key(*key)),
-        Ok(value) => !value.is_array(),
-        // The start of a JSON document, or UTF-16.
-        Err(error) => !error.is_eof() && !line.starts_with(b"[{") && !line.contains(&0),
-    })
-}
-
-/// Converts a connector's declared format to the decoder's.
-pub fn text_format(format: LineFormat) -> TextFormat {
-    match format {
-        LineFormat::Evt => TextFormat::Evt,
-        LineFormat::Jsonl => TextFormat::Json,
-        LineFormat::Csv => TextFormat::Csv,
     }
 }
 

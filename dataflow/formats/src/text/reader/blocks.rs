@@ -4,8 +4,8 @@
 //! returns chunks. An oversized line is truncated to one byte over the message limit, so that the decoder rejects it.
 //! It ends its chunk, so that offsets within a chunk match the input.
 
-use rarog_dataflow::decode::TEXT_CHUNK_BYTES;
-use rarog_dataflow::limits::message_bytes;
+use crate::decode::TEXT_CHUNK_BYTES;
+use rarog_columns::limits::message_bytes;
 use std::collections::VecDeque;
 
 /// The minimum buffer space for a read.

@@ -1,22 +1,19 @@
-//! Reads an `.evt` file with out-of-order BATCH blocks in offset order.
+//! Reads an `.evt` text with out-of-order BATCH blocks in offset order.
 //!
 //! ```text
 //! file     BATCH 9 | a b | BATCH 0 | c | BATCH 4 | d
 //! as read  BATCH 0 | c | BATCH 4 | d | BATCH 9 | a b
 //! ```
-//! The file is scanned first. If the offsets are out of order, memory use grows with the number of BATCH lines.
+//! The text is scanned first. If the offsets are out of order, memory use grows with the number of BATCH lines.
 
-use crate::reader::chunks::ChunkCutter;
+use super::{FileReader, TextFormat};
+use crate::decode::{DecodedChunk, TextForm};
+use crate::encoding::TextEncoding;
 use memchr::memmem::Finder;
 use memchr::{memchr, memrchr};
-use rarog_dataflow::decode::TextForm;
-use rarog_dataflow::encoding::TextEncoding;
-use rarog_dataflow::text::TextFormat;
 use rarog_plan::evt::{LineContent, content};
-use std::fs::File;
 use std::io::{self, ErrorKind, Read, Seek, SeekFrom};
 use std::ops::ControlFlow;
-use std::os::unix::fs::FileExt;
 use std::sync::Arc;
 
 const EMPTY: &[u8] = b"";
@@ -45,7 +42,7 @@ pub struct BatchOrder {
 
 impl BatchOrder {
     /// Scans a file. Returns `None` if it needs no reordering.
-    pub fn of(file: &File) -> io::Result<Option<BatchOrder>> {
+    pub fn of(file: &mut (impl Read + Seek)) -> io::Result<Option<BatchOrder>> {
         let mut last = 0;
         let is_sorted = each_batch(file, |offset, _| {
             if offset >= std::mem::replace(&mut last, offset) {
@@ -88,8 +85,16 @@ impl BatchOrder {
         &self.blocks[self.blocks.partition_point(|block| block.ordered_start <= at).saturating_sub(1)]
     }
 
+    /// Makes the dead letters and remarks of a chunk point into the file, instead of into the reordered stream.
+    pub fn restore_positions(&self, decoded: &mut DecodedChunk) {
+        let dead = decoded.dead.iter_mut().map(|dead| &mut dead.position);
+        for position in dead.chain(decoded.remarks.iter_mut().map(|remark| &mut remark.position)).flatten() {
+            *position = self.in_file(*position);
+        }
+    }
+
     /// Maps a position in the reordered stream to a file position.
-    pub fn in_file(&self, at: u64) -> u64 {
+    fn in_file(&self, at: u64) -> u64 {
         let block = self.block(at);
         (block.start + (at - block.ordered_start)).min(block.end)
     }
@@ -105,20 +110,20 @@ struct FileEnd {
 
 /// Calls `take` with the offset in ns and the byte position of each BATCH line. Returns `None` if `take` breaks or the
 /// file is malformed, which the reader reports later.
-fn each_batch(mut file: &File, mut take: impl FnMut(i64, u64) -> ControlFlow<()>) -> io::Result<Option<FileEnd>> {
-    file.seek(SeekFrom::Start(0))?;
-    let mut cutter = ChunkCutter::new(Some(TextFormat::Evt), None, 0, None);
+fn each_batch(
+    file: &mut (impl Read + Seek),
+    mut take: impl FnMut(i64, u64) -> ControlFlow<()>,
+) -> io::Result<Option<FileEnd>> {
+    file.rewind()?;
+    let mut reader = FileReader::new(Some(TextFormat::Evt), None, 0, None);
     let batch = Finder::new("BATCH");
-    let mut spare = None;
     let mut missing = EMPTY;
     loop {
-        let chunk = match cutter.cut(false, || spare.take()) {
+        let chunk = match reader.next(|reader| reader.read_from(file)) {
             Ok(Some(chunk)) => chunk,
-            Ok(None) => match cutter.read_from(&mut file) {
-                Err(error) if error.kind() != ErrorKind::Interrupted => return Err(error),
-                Ok(_) | Err(_) => continue,
-            },
-            Err(_) => return Ok(None),
+            Ok(None) => return Ok(Some(FileEnd { length: file.stream_position()?, missing })),
+            Err(error) if error.kind() == ErrorKind::InvalidData => return Ok(None),
+            Err(error) => return Err(error),
         };
         let text = &chunk.text;
         let mut places = chunk.offset_mapper();
@@ -136,12 +141,9 @@ fn each_batch(mut file: &File, mut take: impl FnMut(i64, u64) -> ControlFlow<()>
             }
         }
         if let Some(last) = text.last() {
-            missing = if *last == b'\n' { EMPTY } else { line_end(cutter.form()) };
+            missing = if *last == b'\n' { EMPTY } else { line_end(reader.form()) };
         }
-        if cutter.is_empty() {
-            return Ok(Some(FileEnd { length: file.stream_position()?, missing }));
-        }
-        spare = Some(chunk.text);
+        reader.spare = Some(chunk.text);
     }
 }
 
@@ -156,29 +158,30 @@ fn line_end(form: Option<&TextForm>) -> &'static [u8] {
     }
 }
 
-/// Reads a file in batch order.
+/// Reads a text in batch order.
 #[derive(Debug)]
-pub struct OrderedFile {
-    file: File,
+pub struct OrderedText<R> {
+    file: R,
     order: Arc<BatchOrder>,
     /// The position in the reordered stream.
     at: u64,
 }
 
-impl OrderedFile {
+impl<R> OrderedText<R> {
     /// Starts reading at position `at` of the reordered stream.
-    pub fn new(file: File, order: Arc<BatchOrder>, at: u64) -> OrderedFile {
-        OrderedFile { file, order, at }
+    pub fn new(file: R, order: Arc<BatchOrder>, at: u64) -> OrderedText<R> {
+        OrderedText { file, order, at }
     }
 }
 
-impl Read for OrderedFile {
+impl<R: Read + Seek> Read for OrderedText<R> {
     fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
         let block = self.order.block(self.at);
         let from = block.start + (self.at - block.ordered_start);
         let count = if from < block.end {
             let wanted = usize::try_from(block.end - from).unwrap_or(usize::MAX).min(into.len());
-            self.file.read_at(&mut into[..wanted], from)?
+            self.file.seek(SeekFrom::Start(from))?;
+            self.file.read(&mut into[..wanted])?
         } else {
             // Past the last line of the file.
             let past_end = usize::try_from(from - block.end).unwrap_or(usize::MAX);
@@ -193,18 +196,17 @@ impl Read for OrderedFile {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use rarog_testkit::Scratch;
+    use std::io::Cursor;
 
-    fn file(name: &str, text: impl AsRef<[u8]>) -> File {
-        let scratch = Scratch::new("order");
-        File::open(scratch.file(name, text)).expect("the entry exists")
+    fn file(text: impl AsRef<[u8]>) -> Cursor<Vec<u8>> {
+        Cursor::new(text.as_ref().into())
     }
 
     #[test]
     fn sorted_files_are_not_reordered() {
         let long = format!("BATCH 5\n{}BATCH 1\n", "x".repeat(3 << 20));
         for text in ["", "A { }\nBATCH 5\nB { }\nBATCH 5\nBATCH 7", "BATCH x\n@9s A { }\n@1s A { }\n", &long] {
-            assert!(BatchOrder::of(&file("same", text)).expect("the read succeeds").is_none(), "{text}");
+            assert!(BatchOrder::of(&mut file(text)).expect("the read succeeds").is_none(), "{text}");
         }
     }
 
@@ -221,11 +223,11 @@ mod tests {
             |text| with_bom(text, u16::to_be_bytes),
         ];
         for form in forms {
-            let file = || file("form", form(text));
+            let file = || file(form(text));
             let order =
-                Arc::new(BatchOrder::of(&file()).expect("the read succeeds").expect("the file is out of order"));
+                Arc::new(BatchOrder::of(&mut file()).expect("the read succeeds").expect("the file is out of order"));
             let mut read = Vec::new();
-            OrderedFile::new(file(), order, 0).read_to_end(&mut read).expect("the read succeeds");
+            OrderedText::new(file(), order, 0).read_to_end(&mut read).expect("the read succeeds");
             assert_eq!(String::from_utf8_lossy(&read), String::from_utf8_lossy(&form(expected)));
         }
     }
@@ -235,10 +237,10 @@ mod tests {
         let long = "x".repeat(3 << 20);
         let text = format!("BATCH 9\n{long}\nA {{ }}\nBATCH 1\nB {{ }}\n");
         let order = Arc::new(
-            BatchOrder::of(&file("long", &text)).expect("the read succeeds").expect("the file is out of order"),
+            BatchOrder::of(&mut file(&text)).expect("the read succeeds").expect("the file is out of order"),
         );
         let mut read = String::new();
-        OrderedFile::new(file("long", &text), order, 0).read_to_string(&mut read).expect("the read succeeds");
+        OrderedText::new(file(&text), order, 0).read_to_string(&mut read).expect("the read succeeds");
         assert!(read == format!("BATCH 1\nB {{ }}\nBATCH 9\n{long}\nA {{ }}\n"));
     }
 
@@ -247,12 +249,12 @@ mod tests {
         let text = "\u{feff}BATCH 7\nA { }\n  BATCH 0\nB { }\nC { }\nBATCH 7;\nD { }\nBATCH 3\nE { }";
         let expected = "\u{feff}  BATCH 0\nB { }\nC { }\nBATCH 3\nE { }\nBATCH 7\nA { }\nBATCH 7;\nD { }\n";
         let order = Arc::new(
-            BatchOrder::of(&file("back", text)).expect("the read succeeds").expect("the file is out of order"),
+            BatchOrder::of(&mut file(text)).expect("the read succeeds").expect("the file is out of order"),
         );
         let read = |at: u64| {
             let mut read = Vec::new();
             let mut buffer = [0; 7];
-            let mut ordered = OrderedFile::new(file("back", text), order.clone(), at);
+            let mut ordered = OrderedText::new(file(text), order.clone(), at);
             while let count @ 1.. = ordered.read(&mut buffer).expect("the read succeeds") {
                 read.extend_from_slice(&buffer[..count]);
             }
