@@ -16,7 +16,7 @@ use rarog_lang::compile::{CompileOptions, compile};
 use rarog_lang::explanation::WhyQuery;
 use rarog_lang::plan::Connector;
 use rarog_server::connector_kinds;
-use rarog_server::engine::memory::resident_bytes;
+use rarog_server::executor::memory::resident_bytes;
 use rustix::process::{Resource, Rlimit, setrlimit};
 use serde::{Deserialize, Serialize};
 use std::io::{self, Read, Write};

@@ -3,7 +3,9 @@
 use crate::{Error, Timestamp};
 use memchr::memmem;
 use rarog_dataflow::batch::Chunk;
-use rarog_dataflow::decode::{DecodedChunk, Decoder, TextChunk, TextSyntax, TimeCarry, TimeCarryChain, TopicReading, batch_offset_after};
+use rarog_dataflow::decode::{
+    DecodedChunk, Decoder, TextChunk, TextSyntax, TimeCarry, TimeCarryChain, TopicReading, batch_offset_after,
+};
 use rarog_dataflow::run::EmissionPace;
 use rarog_dataflow::state::time::NEVER;
 use rarog_dataflow::table::TIMELESS;
@@ -113,7 +115,13 @@ impl Input {
         Ok(())
     }
 
-    pub fn read(&mut self, target: &Target, format: TextFormat, mut text: &[u8], sink: ChunkSink<'_>) -> Result<(), Error> {
+    pub fn read(
+        &mut self,
+        target: &Target,
+        format: TextFormat,
+        mut text: &[u8],
+        sink: ChunkSink<'_>,
+    ) -> Result<(), Error> {
         let reader = match format {
             TextFormat::Csv if text.trim_ascii().is_empty() => return Ok(()),
             TextFormat::Csv => FileReader::new(Some(format), None, 0, None).for_reading(&self.decoder, &target.reading),

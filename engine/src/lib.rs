@@ -33,8 +33,8 @@ mod output;
 mod program;
 mod session;
 mod snapshot;
+mod thread;
 mod timestamp;
-mod worker;
 
 // The hidden modules serve the `rarog` binary and the Python package, and may change in any version.
 #[cfg(feature = "files")]

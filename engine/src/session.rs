@@ -6,7 +6,7 @@ use crate::collector::Enricher;
 use crate::input::{Input, Target};
 use crate::output::from_json;
 use crate::snapshot::{self, Position, Snapshot};
-use crate::worker::Worker;
+use crate::thread::SessionThread;
 use crate::{DeadLetter, Error, ErrorKind, Output, Timestamp};
 use rarog_dataflow::batch::{Barrier, Chunk};
 use rarog_dataflow::decode::{DecodedChunk, TEXT_CHUNK_BYTES};
@@ -46,7 +46,7 @@ pub struct Session {
     env: Arc<RunEnvironment>,
     input: Input,
     /// The error says why the session has ended.
-    worker: Result<Worker, Error>,
+    thread: Result<SessionThread, Error>,
     /// The state before the start, while results of the start have not been returned.
     initial: Option<Vec<u8>>,
     pub(crate) has_checked_tables: bool,
@@ -96,19 +96,19 @@ impl Session {
         let input = Input::new(plan.clone(), env.pace.clone(), header.position.times);
         input.decoder.readings().restore(&header.position.codecs);
         let start = StartPoint { chunk: header.position.next_chunk, states: states.into(), ..StartPoint::default() };
-        let mut worker = Worker::start(&thread_name, &plan, env.clone(), start, enricher)?;
-        worker.drain_to(0).map_err(|error| if is_restored { snapshot::invalid(error) } else { error })?;
-        let initial = initial.filter(|_| worker.output.result_count() + worker.output.alerts.len() > 0);
+        let mut thread = SessionThread::start(&thread_name, &plan, env.clone(), start, enricher)?;
+        thread.drain_to(0).map_err(|error| if is_restored { snapshot::invalid(error) } else { error })?;
+        let initial = initial.filter(|_| thread.output.result_count() + thread.output.alerts.len() > 0);
         for line in report.lines.into_iter().filter(|_| is_edited) {
-            worker.output.warn(line);
+            thread.output.warn(line);
         }
-        let worker = Ok(worker);
+        let thread = Ok(thread);
         Ok(Session {
             plan,
             program,
             env,
             input,
-            worker,
+            thread,
             initial,
             has_checked_tables: false,
             has_reported_unread: false,
@@ -165,7 +165,7 @@ impl Session {
     /// Returns the current rows of a table or view whose key starts with these parts, in key order. `&[]` selects all
     /// rows, and numbers are written as text. It also works after [`finish`](Self::finish).
     pub fn query<T: DeserializeOwned>(&self, table: &str, key: &[&str]) -> Result<Vec<T>, Error> {
-        if let Some(error) = self.worker.as_ref().err().filter(|error| error.kind() == ErrorKind::Failed) {
+        if let Some(error) = self.thread.as_ref().err().filter(|error| error.kind() == ErrorKind::Failed) {
             return Err(error.clone());
         }
         let key: Vec<String> = key.iter().map(ToString::to_string).collect();
@@ -185,24 +185,24 @@ impl Session {
     /// goes back.
     pub fn advance_to(&mut self, time: impl Into<Timestamp>) -> Result<Output, Error> {
         let time = time.into().as_nanos();
-        self.call(|input, worker| worker.submit(input.advance(time)?))?;
+        self.call(|input, thread| thread.submit(input.advance(time)?))?;
         self.take_output()
     }
 
     /// Serializes all state, including tables, for [`SessionBuilder::restore`](crate::SessionBuilder::restore). The
     /// session continues unchanged.
     pub fn snapshot(&mut self) -> Result<Vec<u8>, Error> {
-        if let (Ok(_), Some(initial)) = (&self.worker, &self.initial) {
+        if let (Ok(_), Some(initial)) = (&self.thread, &self.initial) {
             return Ok(initial.clone());
         }
         // A chunk that is marked as loading fires nothing.
         let barrier = Chunk { barrier: Barrier::Whole, loading: true, ..Chunk::default() };
         let barrier = DecodedChunk::empty(barrier, self.plan.inputs.len());
-        let (position, states) = self.call(|input, worker| {
-            worker.submit(barrier)?;
-            let states = worker.drain_to(0)?.expect("the chunk has a barrier");
+        let (position, states) = self.call(|input, thread| {
+            thread.submit(barrier)?;
+            let states = thread.drain_to(0)?.expect("the chunk has a barrier");
             let codecs = input.decoder.readings().save();
-            Ok((Position { next_chunk: worker.next_chunk, times: input.times, codecs }, states))
+            Ok((Position { next_chunk: thread.next_chunk, times: input.times, codecs }, states))
         })?;
         Ok(Snapshot::new(&self.program, position, states).to_bytes())
     }
@@ -211,9 +211,9 @@ impl Session {
     /// [`stats`](Self::stats) work. Dropping a session instead discards these results.
     pub fn finish(&mut self) -> Result<Output, Error> {
         let end = DecodedChunk::empty(Chunk { end: true, ..Chunk::default() }, self.plan.inputs.len());
-        self.call(|_, worker| worker.submit(end))?;
+        self.call(|_, thread| thread.submit(end))?;
         let output = self.take_output()?;
-        self.worker = Err(Error::new(ErrorKind::Finished, "the session has finished; start a new one"));
+        self.thread = Err(Error::new(ErrorKind::Finished, "the session has finished; start a new one"));
         Ok(output)
     }
 
@@ -223,21 +223,21 @@ impl Session {
     }
 
     fn read_text(&mut self, target: &Target, format: TextFormat, text: &[u8]) -> Result<Output, Error> {
-        self.call(|input, worker| input.read(target, format, text, &mut |chunk| worker.submit(chunk)))?;
+        self.call(|input, thread| input.read(target, format, text, &mut |chunk| thread.submit(chunk)))?;
         self.take_output()
     }
 
     fn read_values(&mut self, target: &Target, values: impl IntoIterator<Item: Serialize>) -> Result<Output, Error> {
-        self.call(|input, worker| {
+        self.call(|input, thread| {
             let mut lines = Vec::new();
             for value in values {
-                worker.output.dead_letters.extend(write_line(&mut lines, &value));
+                thread.output.dead_letters.extend(write_line(&mut lines, &value));
                 if lines.len() >= TEXT_CHUNK_BYTES / 2 {
-                    input.read(target, TextFormat::Json, &lines, &mut |chunk| worker.submit(chunk))?;
+                    input.read(target, TextFormat::Json, &lines, &mut |chunk| thread.submit(chunk))?;
                     lines.clear();
                 }
             }
-            input.read(target, TextFormat::Json, &lines, &mut |chunk| worker.submit(chunk))
+            input.read(target, TextFormat::Json, &lines, &mut |chunk| thread.submit(chunk))
         })?;
         let mut output = self.take_output()?;
         for letter in &mut output.dead_letters {
@@ -250,20 +250,20 @@ impl Session {
     /// partly processed.
     pub(crate) fn call<T>(
         &mut self,
-        work: impl FnOnce(&mut Input, &mut Worker) -> Result<T, Error>,
+        work: impl FnOnce(&mut Input, &mut SessionThread) -> Result<T, Error>,
     ) -> Result<T, Error> {
-        self.worker.as_ref().map_err(Error::clone)?;
-        let mut worker = std::mem::replace(&mut self.worker, Err(Error::failed("an earlier call has panicked")))?;
-        let result = work(&mut self.input, &mut worker).and_then(|value| worker.drain_to(0).and(Ok(value)));
-        self.worker = match &result {
+        self.thread.as_ref().map_err(Error::clone)?;
+        let mut thread = std::mem::replace(&mut self.thread, Err(Error::failed("an earlier call has panicked")))?;
+        let result = work(&mut self.input, &mut thread).and_then(|value| thread.drain_to(0).and(Ok(value)));
+        self.thread = match &result {
             Err(error) if error.kind() == ErrorKind::Failed => Err(error.clone()),
-            _ => Ok(worker),
+            _ => Ok(thread),
         };
         result
     }
 
     pub(crate) fn take_output(&mut self) -> Result<Output, Error> {
-        let mut output = std::mem::take(&mut self.worker.as_mut().map_err(|error| error.clone())?.output);
+        let mut output = std::mem::take(&mut self.thread.as_mut().map_err(|error| error.clone())?.output);
         self.initial = None;
         if let Some(explanation) = self.env.counters.unread.get().filter(|_| !self.has_reported_unread) {
             self.has_reported_unread = true;

@@ -1,7 +1,7 @@
 //! Supervises pipelines, and starts workers and coordinators.
 //!
 //! ```text
-//!   coordinator ──> rarog-control <── worker ──┬──> engine ──> rarog-runtime
+//!   coordinator ──> rarog-control <── worker ──┬──> executor ──> rarog-runtime
 //!                                        run ──┘      └──> inspection
 //! ```
 //! The caller parses options, handles stop signals, sets up logging and chooses exit codes.
@@ -13,7 +13,7 @@ pub mod connector_kinds;
 pub mod connector_test;
 pub mod connector_urls;
 pub mod coordinator;
-pub mod engine;
+pub mod executor;
 mod inspection;
 mod key_owner;
 pub mod keys;

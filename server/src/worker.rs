@@ -1,9 +1,9 @@
-//! Starts a worker: its engine, its agent, its REST API and its web UI.
+//! Starts a worker: its executor, its agent, its REST API and its web UI.
 
 pub use crate::checkpoint_stores::StoreTransport;
 
-use crate::engine::memory::MemoryLimit;
-use crate::engine::{DeadLetterFolders, EngineSettings, LiveEngine, WorkerStates, delay_aborts};
+use crate::executor::memory::MemoryLimit;
+use crate::executor::{DeadLetterFolders, ExecutorSettings, LiveExecutor, WorkerStates, delay_aborts};
 use crate::{checkpoint_stores, connector_kinds};
 use rarog_api::RouteTable;
 use rarog_api::auth::ApiKeys;
@@ -14,12 +14,12 @@ use rarog_api::seams::{Disk, Listener, Net, Seams, real};
 use rarog_api::server::serve;
 use rarog_api::server_error::ServerError;
 use rarog_connectors::access::AccessPolicy;
-use rarog_control::agent::engine::{Engine, EngineEvent};
+use rarog_control::agent::executor::{Executor, ExecutorEvent};
 use rarog_control::agent::{Agent, AgentConfig, AgentEnd};
 use rarog_control::editor::{Editor, TrialRunner};
 use rarog_control::overview::Overview;
 use rarog_control::worker::standalone::Standalone;
-use rarog_control::worker::{Membership, NoCluster, PlacedPipeline, Queues, Transfers, WorkerApi};
+use rarog_control::worker::{ClusterLink, NoCluster, PlacedPipeline, Queues, Transfers, WorkerApi};
 use rarog_copies::CopyStore;
 use rarog_dataflow::state::spill::{SpillDirectory, SpillPool};
 use rarog_model::ids::{Uuid, WorkerId};
@@ -70,11 +70,11 @@ pub struct WorkerSettings {
     pub max_queue_depth: usize,
     /// The disk space for each pipeline's dead letters.
     pub dead_letter_bytes: u64,
-    /// See [`EngineSettings::max_memory`].
+    /// See [`ExecutorSettings::max_memory`].
     pub max_memory: Option<u64>,
     /// The memory for keys that can spill, in bytes. `None`: a share of the memory limit.
     pub state_memory: Option<u64>,
-    /// See [`EngineSettings::why_memory`].
+    /// See [`ExecutorSettings::why_memory`].
     pub why_memory: Option<u64>,
     pub trials: Arc<dyn TrialRunner>,
 }
@@ -117,7 +117,7 @@ async fn serve_until_stopped(settings: &WorkerSettings, stop: &Notify) -> Result
     if let Some(warning) = memory.budget_warning(budget) {
         tracing::warn!("{warning}");
     }
-    let engine = EngineSettings {
+    let executor = ExecutorSettings {
         spill: Some(SpillPool::in_directory(budget, SpillDirectory::locked(folder.clone()))),
         dead_letters,
         secrets_dir,
@@ -128,11 +128,11 @@ async fn serve_until_stopped(settings: &WorkerSettings, stop: &Notify) -> Result
         keys: Some(settings.keys.clone()),
         net: Some(settings.net.clone()),
     };
-    let engine = Arc::new(LiveEngine::new(engine));
-    let agent = join(settings, &advertised, engine.clone(), &seams, &mut disks)?;
+    let executor = Arc::new(LiveExecutor::new(executor));
+    let agent = join(settings, &advertised, executor.clone(), &seams, &mut disks)?;
     settings.keys.warn_if_open("worker", &address);
-    let (worker, handover) = worker(settings, engine.clone(), &agent, &seams, &mut disks)?;
-    tokio::spawn(watch_disks(disks.into(), engine.clone()));
+    let (worker, handover) = worker(settings, executor.clone(), &agent, &seams, &mut disks)?;
+    tokio::spawn(watch_disks(disks.into(), executor.clone()));
     let (closing, closed) = watch::channel(false);
     if let Some(port) = settings.metrics_port {
         let listener = listen(&seams, &settings.bind, port, "--metrics-port").await?;
@@ -163,7 +163,7 @@ async fn serve_until_stopped(settings: &WorkerSettings, stop: &Notify) -> Result
     // The serving task holds the receiver.
     _ = closing.send(true);
     _ = serving.await;
-    engine.shutdown(deadline.into_std());
+    executor.shutdown(deadline.into_std());
     match ended {
         None => Ok(()),
         Some(ended @ AgentEnd::Superseded(_)) => Err(ServerError::TakenOver(ended.to_string())),
@@ -198,7 +198,7 @@ async fn listen(seams: &Seams, bind: &str, port: u16, option: &str) -> Result<Bo
 fn join(
     settings: &WorkerSettings,
     advertised: &str,
-    engine: Arc<LiveEngine>,
+    executor: Arc<LiveExecutor>,
     seams: &Seams,
     disks: &mut Vec<Arc<dyn Disk>>,
 ) -> Result<Option<Arc<Agent>>, ServerError> {
@@ -214,8 +214,8 @@ fn join(
         if settings.zone.is_some() {
             tracing::warn!("--zone has no effect without --coordinator");
         }
-        engine.listen(Box::new(|event| {
-            if let EngineEvent::Phase { pipeline, phase, .. } = event {
+        executor.listen(Box::new(|event| {
+            if let ExecutorEvent::Phase { pipeline, phase, .. } = event {
                 tracing::info!(pipeline = %pipeline.name, ?phase, "pipeline phase changed");
             }
         }));
@@ -239,20 +239,20 @@ fn join(
         &seams.entropy,
     )?;
     let copies = checkpoints(&folder.join("checkpoints"), disks)?;
-    let agent = Agent::start(config, engine, seams.clone(), copies, objects);
+    let agent = Agent::start(config, executor, seams.clone(), copies, objects);
     agent
         .map(|agent| Some(Arc::new(agent)))
         .map_err(|error| ServerError::failed(format!("cannot read the state: {error}")))
 }
 
 /// Checks that the disks are writable, until the process ends.
-async fn watch_disks(disks: Arc<[Arc<dyn Disk>]>, engine: Arc<LiveEngine>) {
+async fn watch_disks(disks: Arc<[Arc<dyn Disk>]>, executor: Arc<LiveExecutor>) {
     const INTERVAL: Duration = Duration::from_secs(5);
     loop {
         let disks = disks.clone();
         let check = tokio::task::spawn_blocking(move || disks.iter().find_map(|disk| disk.problem()));
         let Ok(problem) = check.await else { return };
-        engine.set_disk_problem(problem);
+        executor.set_disk_problem(problem);
         tokio::time::sleep(INTERVAL).await;
     }
 }
@@ -268,7 +268,7 @@ fn checkpoints(folder: &Path, disks: &mut Vec<Arc<dyn Disk>>) -> Result<CopyStor
 /// Builds the REST API and the routes that receive pipeline state.
 fn worker(
     settings: &WorkerSettings,
-    engine: Arc<LiveEngine>,
+    executor: Arc<LiveExecutor>,
     agent: &Option<Arc<Agent>>,
     seams: &Seams,
     disks: &mut Vec<Arc<dyn Disk>>,
@@ -276,7 +276,7 @@ fn worker(
     let WorkerSettings { name, state_dir: folder, .. } = settings;
     let copies = checkpoints(&folder.join("standalone-checkpoints"), disks)?;
     let standalone = Standalone::open(
-        engine.clone(),
+        executor.clone(),
         seams.disk.clone(),
         seams.clock.clone(),
         seams.entropy.clone(),
@@ -285,21 +285,21 @@ fn worker(
         connector_kinds::rules(),
     );
     let standalone = standalone.map_err(|error| ServerError::failed(error.to_string()))?;
-    let membership: Arc<dyn Membership> = match agent {
-        Some(agent) => Arc::new(ClusterMembership(Arc::downgrade(agent))),
+    let cluster_link: Arc<dyn ClusterLink> = match agent {
+        Some(agent) => Arc::new(AgentLink(Arc::downgrade(agent))),
         None => Arc::new(NoCluster),
     };
     let handover = agent.as_ref().map_or_else(RouteTable::default, |agent| agent.routes());
     let worker = WorkerApi {
         name: name.to_owned(),
-        engine: engine.clone(),
-        outputs: engine.clone(),
-        observer: engine.clone(),
-        dead_letters: engine.clone(),
-        states: Arc::new(WorkerStates::new(&engine, agent.as_ref())),
+        executor: executor.clone(),
+        outputs: executor.clone(),
+        observer: executor.clone(),
+        dead_letters: executor.clone(),
+        states: Arc::new(WorkerStates::new(&executor, agent.as_ref())),
         transfers: Transfers::default(),
         standalone,
-        membership,
+        cluster_link,
         keys: settings.keys.clone(),
         rate: Arc::new(RateLimit::new(settings.rate_limit)),
         origins: PageOrigins { allowed: settings.cors_origins.clone(), advertised: settings.advertise_address.clone() },
@@ -311,9 +311,9 @@ fn worker(
 }
 
 /// Exposes the agent's placements and connection status to the REST API.
-struct ClusterMembership(std::sync::Weak<Agent>);
+struct AgentLink(std::sync::Weak<Agent>);
 
-impl Membership for ClusterMembership {
+impl ClusterLink for AgentLink {
     fn placed(&self) -> Vec<PlacedPipeline> {
         let Some(agent) = self.0.upgrade() else { return Vec::new() };
         let placed = agent.placed().into_iter().map(|placed| PlacedPipeline {

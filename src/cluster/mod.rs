@@ -8,7 +8,7 @@ pub mod state;
 pub mod tls;
 mod worker;
 
-pub use rarog_server::engine;
+pub use rarog_server::executor;
 
 use crate::args::{CoordinatorArgs, WorkerArgs};
 use crate::failure::exit_code;

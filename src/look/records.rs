@@ -71,7 +71,8 @@ impl RecordReader {
             TextUnit::Lines => None,
         };
         RecordReader::Text(Box::new(TextRecords {
-            reader: FileReader::new(format, None, 0, None).with_columns(columnar.pop_front().map(|file| file.rows_from(0))),
+            reader: FileReader::new(format, None, 0, None)
+                .with_columns(columnar.pop_front().map(|file| file.rows_from(0))),
             columnar,
             decoder: Decoder::new(&Plan::default()),
             name: looked_at.name.clone(),
@@ -143,7 +144,11 @@ impl TextRecords {
                     reader.push(&block.bytes);
                     return Ok(Supply::Bytes);
                 }
-                Ok(if self.is_detected || self.text.has_ended() { supply_from(&mut self.text, reader) } else { Supply::Pending })
+                Ok(if self.is_detected || self.text.has_ended() {
+                    supply_from(&mut self.text, reader)
+                } else {
+                    Supply::Pending
+                })
             });
             let cut = cut.map_err(|cause| format!("cannot read {}: {cause}", self.name))?;
             if let Some(taken) = self.reader.take_detection_note() {

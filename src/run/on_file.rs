@@ -17,7 +17,7 @@ use rarog_runtime::pipeline::resume::{self, LiveStart, ResumeError, RunInput};
 use rarog_runtime::recording::is_recording;
 use rarog_runtime::run::replay::{FileInputs, ReplayStart};
 use rarog_runtime::run::report::RunContext;
-use rarog_runtime::run::threads::{self, OpenedPipeline, WorkerPool, grace};
+use rarog_runtime::run::threads::{self, OpenedPipeline, ThreadPool, grace};
 use rarog_runtime::support::reporter::Reporter;
 use rarog_runtime::support::secrets::Secrets;
 use rarog_server::run::{GuardedPipeline, NamedPlan};
@@ -172,12 +172,12 @@ fn start_and_wait(
     jobs: Vec<PipelineJob>,
     context: &RunContext,
 ) -> Result<(), Failure> {
-    let workers = WorkerPool::new();
+    let pool = ThreadPool::new();
     let threads = args.threads;
     let start = |(run, job): (&Arc<FileRun>, PipelineJob)| {
         let opened = OpenedPipeline { job, stop: context.stop.clone() };
         let started = match usize::from(args.processes) {
-            1 => workers.start(opened, threads),
+            1 => pool.start(opened, threads),
             count => threads::PipelineRun::spawn(opened, move |job, end| {
                 rarog_dataflow::rt::run_on_loopback(job, count, threads.into(), end)
             }),

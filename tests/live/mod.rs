@@ -11,10 +11,10 @@ mod delivery;
 mod devices;
 pub mod directory;
 mod edits;
-mod engine;
 #[cfg(feature = "kafka")]
 mod equivalence;
 mod exactly_once;
+mod executor;
 mod faults;
 mod formats;
 mod history;

@@ -82,7 +82,7 @@ part upgrade "rolling upgrades from ${LAST_RELEASE[0]} under traffic" \
     "${STORED_FORMATS[@]}" tests/live/cluster/{kinds,upgrade}.rs
 part upgrade-older "an upgrade from 0.3.0, with all servers stopped" \
     "${STORED_FORMATS[@]}" connectors/src/mqtt tests/live/cluster/{topics,upgrade}.rs
-part autonomy "ten minutes without coordinators" control/copies control/src/{agent,worker} server/src/engine tests/live/cluster/deaths.rs
+part autonomy "ten minutes without coordinators" control/copies control/src/{agent,worker} server/src/executor tests/live/cluster/deaths.rs
 part measurements "the ignored tests that print figures" control/src/{agent,raft} control/tests/raft
 
 for share in {1..6}; do

@@ -7,7 +7,7 @@
 //! accounting of outputs. With `--zones`, which `zone` implies, each of three zones has a coordinator and three workers.
 //! Build the binary first (`cargo build --release`) and point `RAROG_BIN` at it.
 
-use rarog_testkit::cluster::{Cluster, Layout, Load, Member, wait_until};
+use rarog_testkit::cluster::{Cluster, Layout, Load, ServerProcess, wait_until};
 use serde_json::json;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
@@ -172,17 +172,17 @@ fn destroy_zone(cluster: &mut Cluster) -> Round {
         thread::sleep(PAUSE);
     }
     let name = cluster.workers[owner(cluster).0].name.clone();
-    let each = |cluster: &mut Cluster, act: fn(&mut Member)| {
+    let each = |cluster: &mut Cluster, act: fn(&mut ServerProcess)| {
         cluster.workers.iter_mut().skip(zone).step_by(3).chain([&mut cluster.coordinators[zone]]).for_each(act);
     };
     let began = Instant::now();
-    each(cluster, Member::pause);
+    each(cluster, ServerProcess::pause);
     cluster.wait_placed((zone + 1) % 3, PIPELINE, &name, TIMEOUT);
     let placed = began.elapsed();
     thread::sleep(PAUSE);
-    each(cluster, Member::kill);
-    each(cluster, Member::wipe);
-    each(cluster, Member::launch);
+    each(cluster, ServerProcess::kill);
+    each(cluster, ServerProcess::wipe);
+    each(cluster, ServerProcess::launch);
     let restored = cluster.coordinator(zone);
     let votes = || {
         let raft = restored.get("/api/v1/cluster/raft").ok()?.json();

@@ -1,7 +1,7 @@
 //! How one pipeline scales with workers and threads.
 //!
 //! ```text
-//! scale_bench [live|saturated|client|files|threads|state|wide …] [--rate N] [--events N] [--rounds N] [--only w3]
+//! scale_bench [live|saturated|client|files|threads|state|wide …] [--against BINARY] [--rate N] [--events N] [--rounds N] [--only w3]
 //! ```
 //! - `live`: CPU of 3 workers against 1, with MQTT input on 6 topics at a fixed rate.
 //! - `saturated`: the same while the workers drain a backlog at the broker, also for a count window with `partitioned_by:`.
@@ -10,6 +10,7 @@
 //! - `threads`: CPU of 2 threads against 1, on one file.
 //! - `state`: the largest share of the state among 4 workers.
 //! - `wide`: CPU and network bytes per event from files on up to 16 workers, without their start.
+//! - `--against`: the same CPU on 4 and 8 workers, alternating with another build of rarog.
 //!
 //! Build the binary first (`cargo build --release`), and select it with `RAROG_BIN`.
 
@@ -18,6 +19,7 @@ use rarog_testkit::Publisher;
 use rarog_testkit::cluster::{Cluster, Layout, wait_until, wait_until_with};
 use serde_json::{Value, json};
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
@@ -60,6 +62,7 @@ fn main() {
     let mut events = 8_000_000;
     let mut rounds = 3;
     let mut only = None;
+    let mut other = None;
     let mut arguments = std::env::args().skip(1);
     while let Some(argument) = arguments.next() {
         let mut number = || arguments.next().and_then(|text| text.parse().ok()).expect("a number follows");
@@ -68,6 +71,10 @@ fn main() {
             "--events" => events = number(),
             "--rounds" => rounds = number(),
             "--only" => only = arguments.next(),
+            "--against" => {
+                other = arguments.next().map(PathBuf::from);
+                parts.push("against".into());
+            }
             _ => parts.push(argument),
         }
     }
@@ -81,6 +88,7 @@ fn main() {
                 "threads" => threads(workload, events, rounds),
                 "state" => state(workload),
                 "wide" => wide(workload, events, rounds),
+                "against" => against(workload, other.as_deref().expect("a binary follows"), events, rounds),
                 other => {
                     panic!("there is no {other}; there are live, saturated, client, files, threads, state and wide")
                 }
@@ -129,7 +137,14 @@ impl Workload {
 }
 
 fn started(workers: usize) -> Cluster {
-    let cluster = Cluster::start(&Layout::independent(1, &vec![0; workers]).long_ping_deadline());
+    started_with(workers, None)
+}
+
+fn started_with(workers: usize, binary: Option<&Path>) -> Cluster {
+    let mut cluster = Cluster::start(&Layout::independent(1, &vec![0; workers]).long_ping_deadline());
+    if let Some(binary) = binary {
+        cluster.start_over_with(binary);
+    }
     cluster.wait_for_workers(0, workers as u64, TIMEOUT);
     assert_eq!(cluster.register_connector(0, 1).status, 201);
     cluster
@@ -343,8 +358,8 @@ struct EventCost {
 }
 
 /// Subtracts the cost of a run with almost no input from that of a run with these lines.
-fn event_cost(workload: &Workload, lines: &str, workers: usize) -> EventCost {
-    let cluster = started(workers);
+fn event_cost(workload: &Workload, lines: &str, cluster: Cluster) -> EventCost {
+    let workers = cluster.workers.len();
     let run = |lines: &str| {
         let program = workload.on_files(&cluster, lines, workers, true);
         let before = loopback_bytes();
@@ -366,7 +381,7 @@ fn event_cost(workload: &Workload, lines: &str, workers: usize) -> EventCost {
 fn wide(workload: &Workload, events: usize, rounds: usize) {
     const WORKERS: [usize; 5] = [1, 2, 4, 8, 16];
     let lines = workload.lines(events);
-    let round = |_| WORKERS.map(|workers| event_cost(workload, &lines, workers));
+    let round = |_| WORKERS.map(|workers| event_cost(workload, &lines, started(workers)));
     let rounds: Vec<[EventCost; 5]> = (0..rounds).map(round).collect();
     for (index, workers) in WORKERS.into_iter().enumerate() {
         let mut costs: Vec<EventCost> = rounds.iter().map(|round| round[index]).collect();
@@ -375,6 +390,21 @@ fn wide(workload: &Workload, events: usize, rounds: usize) {
         println!(
             "{} on {workers} workers: {ns:.0} ns per event, {ns_on_primary:.0} on the first; {bytes:.1} bytes",
             workload.name
+        );
+    }
+}
+
+fn against(workload: &Workload, other: &Path, events: usize, rounds: usize) {
+    let lines = workload.lines(events);
+    for workers in [4, 8] {
+        let cost = |binary| event_cost(workload, &lines, started_with(workers, binary)).ns;
+        let pairs: Vec<[f64; 2]> = (0..rounds).map(|_| [Some(other), None].map(cost)).collect();
+        let ratios: Vec<f64> = pairs.iter().map(|[other, own]| own / other).collect();
+        let [other, own] = median_pair(pairs);
+        println!(
+            "{} on {workers} workers: {own:.0} ns per event against {other:.0}; {:.2} of {ratios:.2?}",
+            workload.name,
+            own / other
         );
     }
 }

@@ -5,7 +5,7 @@ use parking_lot::Mutex;
 use rarog_dataflow::batch::Chunk;
 use rarog_dataflow::clock::ClockMode;
 use rarog_dataflow::decode::{DeadRecord, DecodedChunk, Decoder, TimeCarryChain};
-use rarog_dataflow::rt::{Intake, PipelineJob, PullResult, RunHandle, StartPoint, WorkerThread};
+use rarog_dataflow::rt::{DataflowThread, Intake, PipelineJob, PullResult, RunHandle, StartPoint};
 use rarog_dataflow::run::{CompletedChunk, Host, RunEnvironment};
 use rarog_lang::plan::Plan;
 use std::collections::VecDeque;
@@ -50,12 +50,12 @@ pub struct Pipeline {
     run: RunHandle,
 }
 
-pub fn thread() -> WorkerThread {
-    WorkerThread::start("bench").expect("a thread starts")
+pub fn thread() -> DataflowThread {
+    DataflowThread::start("bench").expect("a thread starts")
 }
 
 impl Pipeline {
-    pub fn start(thread: &WorkerThread, group: usize, text: &str) -> Pipeline {
+    pub fn start(thread: &DataflowThread, group: usize, text: &str) -> Pipeline {
         let compiled = rarog_lang::compile::compile(text, &Default::default());
         let plan = compiled.plan.unwrap_or_else(|| panic!("{text}: {:?}", compiled.diagnostics));
         let plan = Arc::new(Plan { group: Some(group.to_string().into()), ..plan });

@@ -4,8 +4,8 @@ mod packing;
 mod reader;
 
 pub use packing::{ColumnarFormat, Packing, is_hidden};
-pub(crate) use reader::open_text;
 pub use reader::BlockReader;
+pub(crate) use reader::open_text;
 
 use crate::access::{AccessPolicy, Resource};
 use crate::error::{OpenError, ReadError};

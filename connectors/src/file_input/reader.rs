@@ -63,7 +63,8 @@ impl BlockReader {
             }
         };
         // A merge holds a reader for each file, so only that of a pipe keeps its buffer.
-        let mut bytes = if self.length.is_some() { std::mem::take(&mut self.buffer) } else { self.buffer[..count].into() };
+        let mut bytes =
+            if self.length.is_some() { std::mem::take(&mut self.buffer) } else { self.buffer[..count].into() };
         bytes.truncate(count);
         let block = ByteBlock { offset: self.offset, bytes };
         self.offset += count as u64;

@@ -37,9 +37,6 @@ pub(super) struct RecordForm {
 }
 
 impl RecordForm {
-    /// JSON with a text key, as 0.3.0 stores it.
-    const PLAIN_JSON: u8 = 0xFF;
-
     pub fn of(options: SendOptions) -> RecordForm {
         let [forms, target] = options.to_bytes();
         let value = match forms & 0xF {
@@ -55,11 +52,7 @@ impl RecordForm {
     }
 
     pub fn options(self) -> SendOptions {
-        let forms = match (self.value, self.key) {
-            (ValueForm::Json, KeyForm::Text) => RecordForm::PLAIN_JSON,
-            (value, key) => (key as u8) << 4 | value as u8,
-        };
-        SendOptions::from_bytes([forms, self.target])
+        SendOptions::from_bytes([(self.key as u8) << 4 | self.value as u8, self.target])
     }
 }
 

@@ -1,4 +1,4 @@
-//! How an engine hands over its checkpoints.
+//! How an executor hands over its checkpoints.
 
 use crate::audit::CopyWatch;
 use crate::checkpoint_copy::CheckpointContent;

@@ -1,11 +1,11 @@
 //! Replicates checkpoints to several workers, so that a pipeline can resume elsewhere when its worker dies.
 //!
 //! ```text
-//!   engine ── keep ──> CheckpointReplicator ──> CopyStore here ─┐
+//!   executor ── keep ──> CheckpointReplicator ──> CopyStore here ─┐
 //!                        │              └─ HTTP ─> CopyStore there ─┴─ a majority has it
-//!                        └─ Checkpoints ──> coordinator ──> Raft ──> the engine acknowledges its input
+//!                        └─ Checkpoints ──> coordinator ──> Raft ──> the executor acknowledges its input
 //!
-//!   next placement ──> newest_checkpoint: queries the workers with copies ──> engine
+//!   next placement ──> newest_checkpoint: queries the workers with copies ──> executor
 //! ```
 //! An object store can replace the workers' disks. It is then the only holder, and no majority is needed.
 //!

@@ -243,14 +243,14 @@ async fn read_newest(
     Ok(None)
 }
 
-/// State that an engine has preloaded for an upcoming placement.
+/// State that an executor has preloaded for an upcoming placement.
 #[derive(Clone, Debug)]
 pub struct PreparedPlacement {
     /// The order that it was prepared for.
     pub order: Arc<InstallOrder>,
     /// The segments that are already loaded, in order.
     pub segments: Arc<Vec<SegmentId>>,
-    /// Opaque engine state.
+    /// Opaque executor state.
     pub state: Arc<dyn Any + Send + Sync>,
 }
 

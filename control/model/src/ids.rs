@@ -68,35 +68,48 @@ pub struct PipelineKey {
     pub incarnation: u64,
     /// Counted from 0. An unreplicated pipeline has only replica 0.
     pub replica: u16,
+    /// Set if the key names the part that a member stores of the pipeline's checkpoints.
+    pub member: Option<u16>,
 }
 
-/// Parts have the replica numbers from here on. A pipeline with several members has a single replica.
+/// Parts have the [numbers](PipelineKey::number) from here on. A pipeline with several members has a single replica.
 const FIRST_PART: u16 = 1000;
 
 impl PipelineKey {
     /// A replica of the first incarnation.
     pub fn new(group: Uuid, name: &str, replica: u16) -> PipelineKey {
-        PipelineKey { group, name: name.into(), incarnation: 1, replica }
+        PipelineKey { group, name: name.into(), incarnation: 1, replica, member: None }
+    }
+
+    /// The inverse of [`PipelineKey::number`].
+    pub fn numbered(group: Uuid, name: Arc<str>, incarnation: u64, number: u16) -> PipelineKey {
+        let member = number.checked_sub(FIRST_PART);
+        PipelineKey { group, name, incarnation, replica: if member.is_some() { 0 } else { number }, member }
+    }
+
+    /// Returns what identifies the replica or the part in stored names.
+    pub fn number(&self) -> u16 {
+        self.member.map_or(self.replica, |member| FIRST_PART + member)
     }
 
     /// Returns the key under which a member of this pipeline stores its part of checkpoints.
     pub fn part(&self, member: u16) -> PipelineKey {
-        PipelineKey { replica: FIRST_PART + member, ..self.clone() }
+        PipelineKey { replica: 0, member: Some(member), ..self.clone() }
     }
 
     pub fn is_part(&self) -> bool {
-        self.replica >= FIRST_PART
+        self.member.is_some()
     }
 
     /// Returns the pipeline of a [part](Self::part), and otherwise this key.
     pub fn whole(&self) -> PipelineKey {
-        PipelineKey { replica: if self.is_part() { 0 } else { self.replica }, ..self.clone() }
+        PipelineKey { member: None, ..self.clone() }
     }
 }
 
 impl fmt::Display for PipelineKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}/{}@{}#{}", self.group, self.name, self.incarnation, self.replica)
+        write!(f, "{}/{}@{}#{}", self.group, self.name, self.incarnation, self.number())
     }
 }
 
@@ -111,14 +124,14 @@ impl FromStr for PipelineKey {
     fn from_str(text: &str) -> Result<PipelineKey, NoPipelineKey> {
         let parse = || {
             let (group, rest) = text.split_once('/')?;
-            let (rest, replica) = rest.rsplit_once('#')?;
+            let (rest, number) = rest.rsplit_once('#')?;
             let (name, incarnation) = rest.rsplit_once('@')?;
-            Some(PipelineKey {
-                group: group.parse().ok()?,
-                name: name.into(),
-                incarnation: incarnation.parse().ok()?,
-                replica: replica.parse().ok()?,
-            })
+            Some(PipelineKey::numbered(
+                group.parse().ok()?,
+                name.into(),
+                incarnation.parse().ok()?,
+                number.parse().ok()?,
+            ))
         };
         parse().ok_or_else(|| NoPipelineKey(text.into()))
     }
@@ -129,7 +142,7 @@ impl Serialize for PipelineKey {
         if serializer.is_human_readable() {
             serializer.collect_str(self)
         } else {
-            (self.group, &self.name, self.incarnation, self.replica).serialize(serializer)
+            (self.group, &self.name, self.incarnation, self.number()).serialize(serializer)
         }
     }
 }
@@ -139,8 +152,8 @@ impl<'de> Deserialize<'de> for PipelineKey {
         if deserializer.is_human_readable() {
             return String::deserialize(deserializer)?.parse().map_err(de::Error::custom);
         }
-        let (group, name, incarnation, replica) = Deserialize::deserialize(deserializer)?;
-        Ok(PipelineKey { group, name, incarnation, replica })
+        let (group, name, incarnation, number) = Deserialize::deserialize(deserializer)?;
+        Ok(PipelineKey::numbered(group, name, incarnation, number))
     }
 }
 

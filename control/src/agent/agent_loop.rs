@@ -4,7 +4,7 @@
 
 use super::assignment_store::{AssignmentChanges, AssignmentStore, StoredAssignments};
 use super::assignments::Assignments;
-use super::engine::{Engine, EngineEvent, StopMode};
+use super::executor::{Executor, ExecutorEvent, StopMode};
 use super::handover::Handover;
 use super::preparations::{PlannedMove, PreparedPlacements};
 use super::restores::{RestoreProgress, WaitingPlacement, restore};
@@ -70,7 +70,7 @@ pub struct AgentParts {
     pub clock: Arc<dyn Clock>,
     pub http: HttpClient,
     pub inbox: mpsc::Receiver<AgentMessage>,
-    pub events: mpsc::UnboundedReceiver<EngineEvent>,
+    pub events: mpsc::UnboundedReceiver<ExecutorEvent>,
     pub stop: watch::Receiver<bool>,
     pub end: watch::Receiver<Option<AgentEnd>>,
 }
@@ -107,7 +107,7 @@ type PreparationResult = (PlannedMove, Result<(), String>);
 enum AgentStep {
     Leave(StopMode),
     HandOver,
-    Event(EngineEvent),
+    Event(ExecutorEvent),
     Message(AgentMessage),
     Delivered(HandoverResult),
     Restored(RestoreProgress),
@@ -116,8 +116,8 @@ enum AgentStep {
 }
 
 impl AgentLoop {
-    pub fn new(parts: AgentParts, engine: Arc<dyn Engine>, stored: StoredAssignments) -> AgentLoop {
-        let assignments = Assignments::new(engine, Arc::new(parts.rpc.clone()), stored, parts.clock.now_ms());
+    pub fn new(parts: AgentParts, executor: Arc<dyn Executor>, stored: StoredAssignments) -> AgentLoop {
+        let assignments = Assignments::new(executor, Arc::new(parts.rpc.clone()), stored, parts.clock.now_ms());
         let mut agent = AgentLoop {
             parts,
             assignments,
@@ -279,12 +279,12 @@ impl AgentLoop {
 
     /// Fetches the checkpoint of a pipeline that is starting on this worker.
     fn restore(&self, request: WaitingPlacement) {
-        let engine = self.assignments.engine.clone();
+        let executor = self.assignments.executor.clone();
         let sources = self.parts.copies.clone();
         let replicator = self.parts.replicator.clone();
         let progress = self.restored.0.clone();
         let prepared = self.parts.prepared.clone();
-        tokio::spawn(async move { restore(request, &sources, &prepared, &*engine, &replicator, &progress).await });
+        tokio::spawn(async move { restore(request, &sources, &prepared, &*executor, &replicator, &progress).await });
     }
 
     /// Prepares the target worker of a migration.

@@ -1,9 +1,9 @@
-//! The assignments of a worker and the stage of each. Coordinators send orders, and the engine sends events.
+//! The assignments of a worker and the stage of each. Coordinators send orders, and the executor sends events.
 //!
 //! ```text
-//!   Install ──> (older one ends, leaves its state) ──> clients recorded ──> engine.install with the state ──> Report …
-//!   Remove  ──> engine.stop
-//!   Release ──> engine.release ──> state to the successor ──> Report Released or Stranded       (super::releases)
+//!   Install ──> (older one ends, leaves its state) ──> clients recorded ──> executor.install with the state ──> Report …
+//!   Remove  ──> executor.stop
+//!   Release ──> executor.release ──> state to the successor ──> Report Released or Stranded       (super::releases)
 //! ```
 //! No clocks and no sockets: time is an argument, and frames to send are collected.
 //!
@@ -16,7 +16,7 @@
 use super::AgentPipeline;
 use super::assignment_store::{AssignmentChange, AssignmentChanges, StoredAssignments};
 use super::endings::{EndingPlacements, STOP_LIMIT, Successor};
-use super::engine::{Assignment, Engine, EngineEvent, StopMode};
+use super::executor::{Assignment, Executor, ExecutorEvent, StopMode};
 use super::handover::Handover;
 use super::newest_epochs::{NewestEpochs, OUTDATED_EPOCH};
 use super::preparations::PlannedMove;
@@ -43,7 +43,7 @@ const UNKNOWN_STATE: &str = "waiting for its state: the coordinators were restor
     last rescale; restore a backup of the pipeline with `rarog restore PIPELINE FILE`, or delete it and deploy it again";
 
 pub struct Assignments {
-    pub(super) engine: Arc<dyn Engine>,
+    pub(super) executor: Arc<dyn Executor>,
     ownership: Arc<dyn OwnershipCheck>,
     keeper: Option<Arc<dyn CheckpointKeeper>>,
     /// The final checkpoints of placements that ended here. An install order may predate them.
@@ -71,7 +71,7 @@ pub struct Assignments {
 impl Assignments {
     /// Creates the assignments from persisted state.
     pub fn new(
-        engine: Arc<dyn Engine>,
+        executor: Arc<dyn Executor>,
         ownership: Arc<dyn OwnershipCheck>,
         stored: StoredAssignments,
         now_ms: u64,
@@ -80,7 +80,7 @@ impl Assignments {
         // Persisted assignments appear in the status immediately.
         let shown = stored.orders.keys().cloned().collect();
         Assignments {
-            engine,
+            executor,
             ownership,
             keeper: None,
             committed: BTreeMap::new(),
@@ -128,10 +128,10 @@ impl Assignments {
         }
     }
 
-    /// Handles an engine event.
-    pub fn event(&mut self, event: EngineEvent, now: Duration, now_ms: u64) {
+    /// Handles an executor event.
+    pub fn event(&mut self, event: ExecutorEvent, now: Duration, now_ms: u64) {
         match event {
-            EngineEvent::Phase { pipeline, epoch, phase } => {
+            ExecutorEvent::Phase { pipeline, epoch, phase } => {
                 let assignment = self.assignments.get_mut(&pipeline).filter(|it| it.is_installed(epoch));
                 let has_failed = matches!(phase, Phase::Failed { .. });
                 if let Some(assignment) =
@@ -151,7 +151,7 @@ impl Assignments {
                     self.set_phase(&pipeline, phase, now_ms);
                 }
             }
-            EngineEvent::Subscribed { pipeline, epoch, clients, restarts } => {
+            ExecutorEvent::Subscribed { pipeline, epoch, clients, restarts } => {
                 if let Some(assignment) = self.assignments.get_mut(&pipeline).filter(|it| it.is_installed(epoch)) {
                     assignment.confirmed =
                         Some(ConfirmedClients { clients, restarts, request: self.next_request, due: now });
@@ -159,7 +159,7 @@ impl Assignments {
                     self.record_confirmed(now);
                 }
             }
-            EngineEvent::Noted { pipeline, epoch, note } => {
+            ExecutorEvent::Noted { pipeline, epoch, note } => {
                 let assignment =
                     self.assignments.get_mut(&pipeline).filter(|assignment| assignment.is_installed(epoch));
                 // The note is sent with the next report.
@@ -171,9 +171,9 @@ impl Assignments {
                         Some(fallback.map_or_else(|| note.clone(), |fallback| format!("{fallback}; {note}")));
                 }
             }
-            EngineEvent::Stopped { pipeline, epoch } => self.stopped(&pipeline, epoch, now, now_ms),
-            EngineEvent::Released { pipeline, epoch, state } => self.released(&pipeline, epoch, state, now, now_ms),
-            EngineEvent::SessionRemoved { session, result } => {
+            ExecutorEvent::Stopped { pipeline, epoch } => self.stopped(&pipeline, epoch, now, now_ms),
+            ExecutorEvent::Released { pipeline, epoch, state } => self.released(&pipeline, epoch, state, now, now_ms),
+            ExecutorEvent::SessionRemoved { session, result } => {
                 if self.cleanups.ended(now, &session, &result) {
                     self.outbox.push(ToCoordinator::Buried { sessions: vec![session] });
                 } else if let Err(why) = result {
@@ -191,7 +191,7 @@ impl Assignments {
         self.record_confirmed(now);
         for (key, epoch) in self.endings.overdue(now) {
             tracing::warn!(pipeline = %key, epoch, "the pipeline did not stop in time: closing its connections");
-            if self.engine.stop(&key, epoch, StopMode::Now).is_err() {
+            if self.executor.stop(&key, epoch, StopMode::Now).is_err() {
                 self.stopped(&key, epoch, now, now_ms);
             }
         }
@@ -239,7 +239,7 @@ impl Assignments {
     pub fn stop_all(&mut self, ending: StopMode, now: Duration) {
         for key in self.keys_where(|assignment| assignment.stage == AssignmentStage::Installed) {
             let epoch = self.assignments[&key].order.epoch;
-            if self.engine.stop(&key, epoch, ending).is_ok() {
+            if self.executor.stop(&key, epoch, ending).is_ok() {
                 self.endings.stop(&key, epoch, now + LEAVE_LIMIT);
             }
         }
@@ -249,7 +249,7 @@ impl Assignments {
     pub fn count(&self) -> usize {
         let is_here =
             |it: &&TrackedAssignment| matches!(it.stage, AssignmentStage::Installed | AssignmentStage::HandingOver);
-        self.assignments.values().filter(is_here).count() + self.engine.secondaries()
+        self.assignments.values().filter(is_here).count() + self.executor.secondaries()
     }
 
     /// Returns whether all pending stops have completed.
@@ -326,7 +326,7 @@ impl Assignments {
     /// Starts removing sessions, unless a stopping pipeline may still use them.
     fn remove_sessions(&mut self, now: Duration) {
         for (session, tombstone) in self.cleanups.begin(now, !self.endings.is_quiescent()) {
-            self.engine.remove_session(&session, &tombstone);
+            self.executor.remove_session(&session, &tombstone);
         }
     }
 
@@ -368,7 +368,7 @@ impl Assignments {
     /// Ensures that a pipeline's clients are recorded, then starts it.
     fn begin(&mut self, key: &PipelineKey, now: Duration, now_ms: u64) {
         let Some(assignment) = self.assignments.get_mut(key) else { return };
-        let clients = match self.engine.clients(&assignment.order) {
+        let clients = match self.executor.clients(&assignment.order) {
             Ok(clients) => clients,
             Err(refused) => return self.fail(key, refused.to_string(), now_ms),
         };
@@ -488,7 +488,7 @@ impl Assignments {
         Ok(())
     }
 
-    /// Installs the pipeline in the engine with its state.
+    /// Installs the pipeline in the executor with its state.
     fn install_with_state(
         &mut self,
         key: &PipelineKey,
@@ -515,7 +515,7 @@ impl Assignments {
         let prepared = prepared.flatten();
         let checkpoints = self.keeper.clone();
         let installation = Assignment { order, state, prepared, ownership, checkpoints };
-        match self.engine.install(installation) {
+        match self.executor.install(installation) {
             Ok(()) => assignment.stage = AssignmentStage::Installed,
             Err(refused) => self.fail(key, refused.to_string(), now_ms),
         }
@@ -540,7 +540,7 @@ impl Assignments {
         self.states.forget_before(key, EpochNumber::MAX);
         self.endings.forget_release(key, assignment.order.epoch);
         if assignment.stage == AssignmentStage::Installed
-            && self.engine.stop(key, assignment.order.epoch, StopMode::Graceful).is_ok()
+            && self.executor.stop(key, assignment.order.epoch, StopMode::Graceful).is_ok()
         {
             self.endings.stop(key, assignment.order.epoch, now + STOP_LIMIT);
         }

@@ -1,9 +1,9 @@
-//! Tests for interleavings of coordinator orders, engine events and timeouts.
+//! Tests for interleavings of coordinator orders, executor events and timeouts.
 
 use super::*;
 use crate::agent::assignment_store::AssignmentStore;
 use crate::agent::endings::RELEASE_RETRY_DELAY;
-use crate::agent::fake_engine::{EngineRecord, FakeEngine};
+use crate::agent::fake_executor::{ExecutorRecord, FakeExecutor};
 use crate::agent::test_order::{key, order};
 use proptest::prelude::*;
 use rarog_api::seams::Pending;
@@ -24,11 +24,11 @@ impl OwnershipCheck for Owner {
     }
 }
 
-/// Assignments on a fake engine, with the events that it has sent so far.
+/// Assignments on a fake executor, with the events that it has sent so far.
 struct AssignmentsBench {
     assignments: Assignments,
-    engine: FakeEngine,
-    events: std::sync::mpsc::Receiver<EngineEvent>,
+    executor: FakeExecutor,
+    events: std::sync::mpsc::Receiver<ExecutorEvent>,
     store: AssignmentStore,
 }
 
@@ -41,12 +41,12 @@ impl AssignmentsBench {
 
     fn on(store: AssignmentStore) -> AssignmentsBench {
         let (sender, events) = std::sync::mpsc::channel();
-        let engine = FakeEngine::default();
-        engine.listen(Box::new(move |event| _ = sender.send(event)));
+        let executor = FakeExecutor::default();
+        executor.listen(Box::new(move |event| _ = sender.send(event)));
         let stored = store.load().expect("memory can be read");
         AssignmentsBench {
-            assignments: Assignments::new(Arc::new(engine.clone()), Arc::new(Owner), stored, 0),
-            engine,
+            assignments: Assignments::new(Arc::new(executor.clone()), Arc::new(Owner), stored, 0),
+            executor,
             events,
             store,
         }
@@ -62,7 +62,7 @@ impl AssignmentsBench {
         self.assignments.frame(ToAgent::Install(Box::new(order)), NOW, 0);
     }
 
-    /// Delivers the pending engine events.
+    /// Delivers the pending executor events.
     fn pump(&mut self) {
         while let Ok(event) = self.events.try_recv() {
             self.assignments.event(event, NOW, 0);
@@ -70,7 +70,7 @@ impl AssignmentsBench {
     }
 
     fn runs(&self) -> Vec<(String, EpochNumber)> {
-        self.engine.running().into_iter().map(|(key, epoch)| (key.name.to_string(), epoch)).collect()
+        self.executor.running().into_iter().map(|(key, epoch)| (key.name.to_string(), epoch)).collect()
     }
 }
 
@@ -118,18 +118,22 @@ async fn newer_order_waits_for_older_placement() {
     assert!(bench.runs().is_empty(), "the newer placement is not installed yet");
     bench.pump();
     assert_eq!(bench.runs(), [("p".to_owned(), 2)]);
-    let installed: Vec<EngineRecord> =
-        bench.engine.log().into_iter().filter(|entry| !matches!(entry, EngineRecord::Runs(..))).collect();
+    let installed: Vec<ExecutorRecord> =
+        bench.executor.log().into_iter().filter(|entry| !matches!(entry, ExecutorRecord::Runs(..))).collect();
     assert_eq!(
         installed,
-        [EngineRecord::Installed(key("p"), 1), EngineRecord::Gone(key("p"), 1), EngineRecord::Installed(key("p"), 2)]
+        [
+            ExecutorRecord::Installed(key("p"), 1),
+            ExecutorRecord::Gone(key("p"), 1),
+            ExecutorRecord::Installed(key("p"), 2)
+        ]
     );
 }
 
 #[tokio::test]
 async fn sessions_are_recorded_before_start() {
     let mut bench = AssignmentsBench::new();
-    bench.engine.set_clients(BTreeMap::from([client()]));
+    bench.executor.set_clients(BTreeMap::from([client()]));
     bench.install(order("p", 1));
     assert!(bench.runs().is_empty());
     let outbox = bench.assignments.take_outbox();
@@ -145,7 +149,7 @@ async fn sessions_are_recorded_before_start() {
 #[tokio::test]
 async fn record_request_is_resent_on_reconnect_and_timeout() {
     let mut bench = AssignmentsBench::new();
-    bench.engine.set_clients(BTreeMap::from([client()]));
+    bench.executor.set_clients(BTreeMap::from([client()]));
     bench.install(order("p", 1));
     assert_eq!(bench.assignments.take_outbox().len(), 1);
     bench.assignments.connected(&[], NOW, 0);
@@ -211,7 +215,7 @@ async fn placement_starts_with_delivered_state() {
     let mut bench = AssignmentsBench::new();
     bench.assignments.state_arrived(key("p"), 1, Arc::from(vec![7]), NOW).expect("it is kept");
     bench.install(after(1, true, order("p", 2)));
-    assert_eq!(bench.engine.states(), [(2, Some(vec![7]))]);
+    assert_eq!(bench.executor.states(), [(2, Some(vec![7]))]);
 }
 
 #[tokio::test]
@@ -227,7 +231,7 @@ async fn placement_fails_without_expected_state() {
 async fn lost_state_is_reported() {
     let mut bench = AssignmentsBench::new();
     bench.install(after(1, false, order("p", 2)));
-    assert_eq!(bench.engine.states(), [(2, None)]);
+    assert_eq!(bench.executor.states(), [(2, None)]);
     let note = bench.assignments.held()[0].note.clone().expect("a note is set");
     assert_eq!(note, "starts without state: its state on w1 is lost");
 }
@@ -240,16 +244,16 @@ async fn released_state_is_kept_until_successor_runs() {
     assert_eq!(reported(&mut bench), [(1, Phase::Released)]);
     bench.install(after(1, false, order("p", 3)));
     let state = handover.state.to_vec();
-    assert_eq!(bench.engine.states(), [(1, None), (3, Some(state))], "the successor never started");
+    assert_eq!(bench.executor.states(), [(1, None), (3, Some(state))], "the successor never started");
     // The initial state is discarded once the pipeline runs.
-    bench.assignments.event(EngineEvent::Phase { pipeline: key("p"), epoch: 3, phase: Phase::Running }, NOW, 0);
+    bench.assignments.event(ExecutorEvent::Phase { pipeline: key("p"), epoch: 3, phase: Phase::Running }, NOW, 0);
     assert!(bench.assignments.states.newest(&key("p"), 0, 9).is_none());
 }
 
 #[tokio::test]
 async fn release_before_start_is_deferred() {
     let mut bench = AssignmentsBench::new();
-    bench.engine.set_clients(BTreeMap::from([client()]));
+    bench.executor.set_clients(BTreeMap::from([client()]));
     bench.install(InstallOrder { plan: stateful(), ..order("p", 1) });
     bench.assignments.frame(release(), NOW, 0);
     bench.assignments.tick(RELEASE_RETRY_DELAY, 0);
@@ -265,7 +269,7 @@ async fn remove_discards_state() {
     let (mut bench, _) = released_bench();
     bench.assignments.frame(ToAgent::Remove { pipeline: key("p"), epoch: 2 }, NOW, 0);
     bench.install(after(1, false, order("p", 3)));
-    assert_eq!(bench.engine.states(), [(1, None), (3, None)]);
+    assert_eq!(bench.executor.states(), [(1, None), (3, None)]);
 }
 
 #[tokio::test]
@@ -277,7 +281,7 @@ async fn failed_handover_reports_stranded() {
     assert_eq!(reported(&mut bench), [(1, Phase::Stranded { reason })]);
     assert!(bench.runs().is_empty(), "it has stopped: only a higher epoch begins again");
     bench.install(after(1, false, order("p", 2)));
-    assert_eq!(bench.engine.states().last(), Some(&(2, Some(handover.state.to_vec()))));
+    assert_eq!(bench.executor.states().last(), Some(&(2, Some(handover.state.to_vec()))));
     // A late response from the successor refers to a stale placement.
     bench.assignments.handed_over(&handover.pipeline, handover.epoch, Ok(()), 0);
     assert_eq!(bench.assignments.held()[0].phase, Phase::Deploying);
@@ -301,13 +305,13 @@ async fn updated_program_inherits_state() {
     bench.install(InstallOrder { plan: stateful(), ..order("p", 1) });
     bench.install(after(1, false, order("p", 2)));
     bench.pump();
-    let state = FakeEngine::state_of(&key("p"));
-    assert_eq!(bench.engine.states(), [(1, None), (2, Some(state.to_vec()))]);
+    let state = FakeExecutor::state_of(&key("p"));
+    assert_eq!(bench.executor.states(), [(1, None), (2, Some(state.to_vec()))]);
     // The next order arrives before this placement has processed records.
     bench.install(after(1, false, order("p", 3)));
     bench.pump();
-    assert_eq!(bench.engine.states().len(), 3);
-    assert!(bench.engine.states()[2].1.is_some());
+    assert_eq!(bench.executor.states().len(), 3);
+    assert!(bench.executor.states()[2].1.is_some());
 }
 
 #[tokio::test]
@@ -318,7 +322,7 @@ async fn in_memory_state_supersedes_older_checkpoint() {
         bench.install(InstallOrder { plan: stateful(), is_in_memory: true, ..order("p", 2) });
         bench.install(InstallOrder { checkpoint: checkpoint(of_checkpoint), ..after(1, false, order("p", 3)) });
         bench.pump();
-        assert_eq!(bench.engine.states().len(), if restores { 1 } else { 2 });
+        assert_eq!(bench.executor.states().len(), if restores { 1 } else { 2 });
         assert_eq!(bench.assignments.take_restores().len(), usize::from(restores));
     }
 }
@@ -340,7 +344,7 @@ async fn restore_duration_is_reported() {
     for (phase, now_ms) in
         [(Phase::Running, 2_500), (Phase::Degraded { reason: String::new() }, 3_000), (Phase::Running, 4_000)]
     {
-        bench.assignments.event(EngineEvent::Phase { pipeline: key("p"), epoch: 2, phase }, NOW, now_ms);
+        bench.assignments.event(ExecutorEvent::Phase { pipeline: key("p"), epoch: 2, phase }, NOW, now_ms);
         assert_eq!(restored(&mut bench), Some(RestoredState { bytes: 5, took_ms: 2_500 }));
     }
 }
@@ -351,14 +355,14 @@ async fn stale_local_state_is_ignored() {
     bench.install(InstallOrder { plan: stateful(), ..order("p", 1) });
     bench.install(after(2, false, order("p", 3)));
     bench.pump();
-    assert_eq!(bench.engine.states(), [(1, None), (3, None)], "epoch 2 ran elsewhere since");
+    assert_eq!(bench.executor.states(), [(1, None), (3, None)], "epoch 2 ran elsewhere since");
 }
 
 #[tokio::test]
 async fn refused_release_is_retried_until_timeout() {
     let mut bench = AssignmentsBench::new();
     bench.install(InstallOrder { plan: stateful(), ..order("p", 1) });
-    bench.engine.refuse_releases(true);
+    bench.executor.refuse_releases(true);
     bench.install(after(1, false, order("p", 2)));
     bench.pump();
     assert_eq!(bench.runs(), [("p".to_owned(), 1)], "the old placement keeps running");
@@ -367,18 +371,18 @@ async fn refused_release_is_retried_until_timeout() {
     late.assignments.tick(RELEASE_RETRY_DELAY, 0);
     late.pump();
     assert_eq!(late.runs(), [("p".to_owned(), 1)]);
-    late.engine.refuse_releases(false);
+    late.executor.refuse_releases(false);
     late.assignments.tick(RELEASE_RETRY_DELAY * 2, 0);
     late.pump();
-    assert!(matches!(&late.engine.states()[..], [_, (2, Some(_))]));
+    assert!(matches!(&late.executor.states()[..], [_, (2, Some(_))]));
 
     bench.install(InstallOrder { plan: stateful(), ..order("p", 1) });
-    bench.engine.refuse_releases(true);
+    bench.executor.refuse_releases(true);
     bench.install(after(1, false, order("p", 2)));
     bench.pump();
     bench.assignments.tick(Duration::from_secs(10), 0);
     bench.pump();
-    assert_eq!(bench.engine.states(), [(1, None), (2, None)]);
+    assert_eq!(bench.executor.states(), [(1, None), (2, None)]);
     assert!(bench.assignments.held()[0].note.is_some(), "the state loss is reported");
 }
 
@@ -395,7 +399,7 @@ async fn reconnect_reports_changes_since_hello() {
     bench.install(order("p", 1));
     let in_hello = bench.assignments.held();
     let phase = Phase::Running;
-    bench.assignments.event(EngineEvent::Phase { pipeline: key("p"), epoch: 1, phase }, NOW, 0);
+    bench.assignments.event(ExecutorEvent::Phase { pipeline: key("p"), epoch: 1, phase }, NOW, 0);
     bench.assignments.take_outbox();
     bench.assignments.connected(&in_hello, NOW, 0);
     assert_eq!(reported(&mut bench), [(1, Phase::Running)]);
@@ -423,7 +427,7 @@ async fn session_cleanup_waits_for_stopping_pipelines() {
 async fn superseded_assignment_is_removed() {
     let mut bench = AssignmentsBench::new();
     bench.install(order("p", 1));
-    bench.assignments.event(EngineEvent::Stopped { pipeline: key("p"), epoch: 1 }, NOW, 0);
+    bench.assignments.event(ExecutorEvent::Stopped { pipeline: key("p"), epoch: 1 }, NOW, 0);
     assert!(bench.assignments.held().is_empty());
 }
 
@@ -476,8 +480,8 @@ proptest! {
                 OrderedStep::Pump => bench.pump(),
                 OrderedStep::Superseded(name, epoch) => {
                     let pipeline = key(names[usize::from(name)]);
-                    if bench.engine.running().get(&pipeline) == Some(&epoch) {
-                        _ = bench.engine.stop(&pipeline, epoch, StopMode::Now);
+                    if bench.executor.running().get(&pipeline) == Some(&epoch) {
+                        _ = bench.executor.stop(&pipeline, epoch, StopMode::Now);
                         bench.pump();
                     }
                 }
@@ -485,8 +489,8 @@ proptest! {
                 OrderedStep::Tick(seconds) => bench.assignments.tick(Duration::from_secs(seconds), 0),
             }
             let mut last: BTreeMap<PipelineKey, EpochNumber> = BTreeMap::new();
-            for entry in bench.engine.log() {
-                if let EngineRecord::Installed(key, epoch) = entry {
+            for entry in bench.executor.log() {
+                if let ExecutorRecord::Installed(key, epoch) = entry {
                     let before = last.insert(key, epoch).unwrap_or(0);
                     prop_assert!(before <= epoch, "an older placement began after a newer one");
                 }
@@ -496,7 +500,7 @@ proptest! {
         bench.assignments.tick(Duration::from_hours(1), 0);
         bench.pump();
         for held in bench.assignments.held() {
-            let runs = bench.engine.running().get(&held.pipeline).copied();
+            let runs = bench.executor.running().get(&held.pipeline).copied();
             prop_assert!(runs.is_none_or(|epoch| epoch == held.epoch), "{held:?} but {runs:?} runs");
         }
     }

@@ -11,7 +11,7 @@
 
 use super::agent_loop::{AgentMessage, is_some, is_true};
 use super::coordinator_list::CoordinatorList;
-use super::engine::Engine;
+use super::executor::Executor;
 use super::rest_heartbeats::RestHeartbeats;
 use super::socket::{AgentConnectError, Socket, SocketWriter, connect};
 use super::{AgentConfig, AgentEnd, AgentStatus, uptime};
@@ -61,7 +61,7 @@ pub struct CoordinatorLink {
     pub discovered: watch::Sender<Vec<String>>,
     /// Publishes the list of peer workers.
     pub peers: watch::Sender<Vec<PeerWorker>>,
-    pub engine: Arc<dyn Engine>,
+    pub executor: Arc<dyn Executor>,
     pub http: HttpClient,
     pub stop: watch::Receiver<bool>,
     pub end: watch::Sender<Option<AgentEnd>>,
@@ -163,7 +163,7 @@ impl CoordinatorLink {
     async fn send_rest_heartbeats(&mut self, url: &str) {
         let beats = RestHeartbeats { config: &self.config, http: &self.http, url };
         tokio::select! {
-            result = beats.run(&*self.engine) => match result {
+            result = beats.run(&*self.executor) => match result {
                 Ok(()) => {}
                 Err(why) => tracing::warn!(url, why, "REST heartbeats failed too"),
             },
@@ -199,7 +199,7 @@ impl CoordinatorLink {
         let ended = match code {
             "superseded" => AgentEnd::Superseded(self.config.worker.clone()),
             // Running pipelines are left running, because the coordinators may be the misconfigured side.
-            "foreign_cluster" if has_no_cluster && self.engine.metrics().pipelines_running == 0 => {
+            "foreign_cluster" if has_no_cluster && self.executor.metrics().pipelines_running == 0 => {
                 AgentEnd::ForeignCluster(message)
             }
             _ => {
@@ -392,9 +392,9 @@ impl CoordinatorLink {
         }
     }
 
-    /// Returns the engine's metrics, extended with the agent's restore statistics.
+    /// Returns the executor's metrics, extended with the agent's restore statistics.
     fn metrics(&self) -> WorkerMetrics {
-        let mut metrics = self.engine.metrics();
+        let mut metrics = self.executor.metrics();
         metrics.checkpoint_parts = self.copies.parts_of(&self.config.worker);
         metrics.is_alone = self.replicator.is_alone();
         let status = self.status.lock();

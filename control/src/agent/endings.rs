@@ -85,7 +85,7 @@ impl EndingPlacements {
         self.releases.remove(&(key.clone(), epoch));
     }
 
-    /// Withdraws the state request of a placement that keeps running, unless the engine is working on it.
+    /// Withdraws the state request of a placement that keeps running, unless the executor is working on it.
     pub fn withdraw(&mut self, key: &PipelineKey, epoch: EpochNumber) {
         if self.pending_release(key, epoch).is_some_and(|release| release.retry_at.is_some()) {
             self.forget_release(key, epoch);

@@ -2,7 +2,7 @@
 //!
 //! Invariant: unless the replicas had read up to the same message, it waits until a user has accepted the gap.
 
-use super::engine::{Engine, MergedState};
+use super::executor::{Executor, MergedState};
 use rarog_api::wire::{CheckpointSource, InstallOrder, ReplicaCheckpoint, ReplicaMerge};
 use rarog_copies::{CheckpointContent, CheckpointQuery, RestoreSources, newest_checkpoint};
 use rarog_model::state::MERGE_NOTE;
@@ -27,7 +27,7 @@ pub(super) async fn merge(
     replicas: &ReplicaMerge,
     first: Option<CheckpointSource>,
     sources: &RestoreSources,
-    engine: &dyn Engine,
+    executor: &dyn Executor,
     is_wanted: &(dyn Fn() -> bool + Sync),
     waits: &(dyn Fn(String) + Sync),
 ) -> Option<(Option<ChunkState>, Option<String>)> {
@@ -47,7 +47,7 @@ pub(super) async fn merge(
         states.insert(pipeline.replica, found.content);
     }
     let has_checkpoints = order.plan.needs_checkpoints() && !order.is_in_memory;
-    let (state, gap) = match engine.merge(order.clone(), states).await {
+    let (state, gap) = match executor.merge(order.clone(), states).await {
         Ok(Some(MergedState { chunk, content, gap, warnings })) => {
             notes.extend(warnings);
             (Some((chunk, content)), gap)

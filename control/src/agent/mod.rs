@@ -1,7 +1,7 @@
 //! The worker's side of the control plane: maintains a connection to a coordinator and executes its orders.
 //!
 //! ```text
-//!   coordinator <── socket ──> CoordinatorLink ──frames──> AgentLoop (Assignments) ──> Engine
+//!   coordinator <── socket ──> CoordinatorLink ──frames──> AgentLoop (Assignments) ──> Executor
 //!                                     │                        ^   │
 //!                              CoordinatorList               events└──> AssignmentStore
 //! ```
@@ -14,8 +14,8 @@ mod assignments;
 mod coordinator_link;
 mod coordinator_list;
 mod endings;
-pub mod engine;
-pub mod fake_engine;
+pub mod executor;
+pub mod fake_executor;
 mod handover;
 mod merges;
 pub mod newest_epochs;
@@ -31,7 +31,7 @@ mod waiting_states;
 
 use agent_loop::AgentMessage;
 use assignment_store::AssignmentStore;
-use engine::Engine;
+use executor::Executor;
 use handover::StateReceiver;
 use parking_lot::Mutex;
 use peer_links::PeerLinks;
@@ -119,7 +119,7 @@ pub struct Agent {
     arrivals: Arc<StateReceiver>,
     prepared: Arc<PreparedPlacements>,
     sources: RestoreSources,
-    engine: Arc<dyn Engine>,
+    executor: Arc<dyn Executor>,
     keys: ApiKeys,
     stop: watch::Sender<bool>,
     ended: watch::Receiver<Option<AgentEnd>>,
@@ -141,7 +141,7 @@ impl Agent {
     /// unless `objects` has an object store for them.
     pub fn start(
         config: AgentConfig,
-        engine: Arc<dyn Engine>,
+        executor: Arc<dyn Executor>,
         seams: Seams,
         copies: CopyStore,
         objects: ObjectStores,
@@ -152,9 +152,9 @@ impl Agent {
         let (stop, stopping) = watch::channel(false);
         let (end, ended) = watch::channel(None);
         let (to_loop, inbox) = mpsc::channel(agent_loop::INBOX);
-        let (events, engine_events) = mpsc::unbounded_channel();
-        engine.listen(Box::new(move |event| {
-            // The agent loop outlives the engine's pipelines, except at process exit.
+        let (events, executor_events) = mpsc::unbounded_channel();
+        executor.listen(Box::new(move |event| {
+            // The agent loop outlives the executor's pipelines, except at process exit.
             _ = events.send(event);
         }));
         let http = HttpClient::new(seams.net.clone());
@@ -177,7 +177,7 @@ impl Agent {
         };
         let parts = ReplicatorParts { sources: copies.clone(), rpc: rpc.clone() };
         let replicator = CheckpointReplicator::start(parts);
-        engine.join_cluster(PeerLinks {
+        executor.join_cluster(PeerLinks {
             worker: config.worker.clone(),
             peers: of_peers,
             ownership: Arc::new(rpc.clone()),
@@ -185,7 +185,7 @@ impl Agent {
             runtime: Handle::current(),
             http: http.clone(),
         });
-        let prepared = PreparedPlacements::new(engine.clone(), copies.clone(), config.keys.clone());
+        let prepared = PreparedPlacements::new(executor.clone(), copies.clone(), config.keys.clone());
         let prepared = Arc::new(prepared);
         let link = coordinator_link::CoordinatorLink {
             config: config.clone(),
@@ -198,7 +198,7 @@ impl Agent {
             rpc: rpc.clone(),
             discovered: store.discovered_coordinators(config.coordinators.clone()),
             peers,
-            engine: engine.clone(),
+            executor: executor.clone(),
             http: http.clone(),
             stop: stopping.clone(),
             end: end.clone(),
@@ -215,11 +215,11 @@ impl Agent {
             clock: seams.clock.clone(),
             http,
             inbox,
-            events: engine_events,
+            events: executor_events,
             stop: stopping,
             end: end.subscribe(),
         };
-        let agent_loop = agent_loop::AgentLoop::new(parts, engine.clone(), stored);
+        let agent_loop = agent_loop::AgentLoop::new(parts, executor.clone(), stored);
         let tasks = Mutex::new(vec![tokio::spawn(agent_loop.run()), tokio::spawn(link.run())]);
         Ok(Agent {
             status,
@@ -227,7 +227,7 @@ impl Agent {
             arrivals,
             prepared,
             sources,
-            engine,
+            executor,
             keys: config.keys,
             stop,
             ended,
@@ -238,7 +238,7 @@ impl Agent {
     /// Returns the worker-to-worker routes for handovers, checkpoint copies and links.
     pub fn routes(&self) -> RouteTable {
         let of_copies = rarog_copies::routes(self.sources.store.clone(), self.keys.clone());
-        let of_links = peer_links::routes(self.engine.clone(), self.keys.clone());
+        let of_links = peer_links::routes(self.executor.clone(), self.keys.clone());
         handover::routes(self.arrivals.clone())
             .and(of_copies)
             .and(of_links)

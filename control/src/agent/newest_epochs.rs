@@ -1,8 +1,8 @@
 //! Refuses outdated orders: only the newest epoch of a pipeline counts, also after the pipeline is gone.
 //!
-//! The agent and the engine both check this, because orders may overtake each other on the way between them.
+//! The agent and the executor both check this, because orders may overtake each other on the way between them.
 
-use super::engine::Refused;
+use super::executor::Refused;
 use rarog_model::ids::{EpochNumber, PipelineKey};
 use std::collections::BTreeMap;
 

@@ -1,9 +1,9 @@
 //! Connections between the workers of one pipeline.
 //!
 //! A link is an HTTP upgrade on the REST port of a worker, so it has the authentication and TLS of that port. What it
-//! carries is up to the engine.
+//! carries is up to the executor.
 
-use super::engine::Engine;
+use super::executor::Executor;
 use axum::extract::{Request, State};
 use axum::http::StatusCode;
 use axum::http::header::{CONNECTION, UPGRADE};
@@ -26,7 +26,7 @@ use tokio::sync::watch;
 const LINK_PATH: &str = "/internal/links";
 const LINK_PROTOCOL: &str = "rarog-link";
 
-/// The resources that an engine needs to compute a pipeline together with other workers.
+/// The resources that an executor needs to compute a pipeline together with other workers.
 #[derive(Clone)]
 pub struct PeerLinks {
     /// The name of the local worker.
@@ -42,7 +42,7 @@ pub struct PeerLinks {
 }
 
 impl PeerLinks {
-    /// Opens a connection, which the other worker's engine gets in [`Engine::accept_link`].
+    /// Opens a connection, which the other worker's executor gets in [`Executor::accept_link`].
     pub async fn connect(&self, peer: &PeerWorker) -> Result<BoxStream, String> {
         let key = peer.api_key.as_ref().map(|key| (KEY_HEADER, key.expose()));
         let headers: Vec<_> = [("connection", "upgrade"), ("upgrade", LINK_PROTOCOL)].into_iter().chain(key).collect();
@@ -51,7 +51,7 @@ impl PeerLinks {
 }
 
 struct LinkAcceptor {
-    engine: Arc<dyn Engine>,
+    executor: Arc<dyn Executor>,
     keys: ApiKeys,
 }
 
@@ -61,8 +61,8 @@ impl ClusterKeyHolder for LinkAcceptor {
     }
 }
 
-pub(super) fn routes(engine: Arc<dyn Engine>, keys: ApiKeys) -> RouteTable {
-    RouteTable::new(vec![get(LINK_PATH, Access::Servers, accept)], Arc::new(LinkAcceptor { engine, keys }))
+pub(super) fn routes(executor: Arc<dyn Executor>, keys: ApiKeys) -> RouteTable {
+    RouteTable::new(vec![get(LINK_PATH, Access::Servers, accept)], Arc::new(LinkAcceptor { executor, keys }))
 }
 
 async fn accept(
@@ -75,7 +75,7 @@ async fn accept(
     }
     tokio::spawn(async move {
         match hyper::upgrade::on(request).await {
-            Ok(stream) => acceptor.engine.accept_link(Box::new(TokioIo::new(stream))),
+            Ok(stream) => acceptor.executor.accept_link(Box::new(TokioIo::new(stream))),
             Err(error) => tracing::debug!(%error, "cannot upgrade a connection"),
         }
     });

@@ -2,14 +2,14 @@
 //! the pause only has to cover later changes.
 //!
 //! ```text
-//!   Release ──> its checkpoint is large ── PUT /internal/preparations ──> successor: reads the checkpoint, Engine::prepare
+//!   Release ──> its checkpoint is large ── PUT /internal/preparations ──> successor: reads the checkpoint, Executor::prepare
 //!                                     <───────────── ready ──────────────┘
-//!           ──> engine.release ──> last checkpoint ──> the successor adds what has changed, and runs
+//!           ──> executor.release ──> last checkpoint ──> the successor adds what has changed, and runs
 //! ```
 //! Invariant: this is only an optimization. A successor without a matching preparation loads the full final checkpoint.
 
 use super::endings::Successor;
-use super::engine::Engine;
+use super::executor::Executor;
 use axum::extract::State;
 use axum::http::StatusCode;
 use hyper::Method;
@@ -55,15 +55,15 @@ struct PreparationRequest {
 
 /// Preloaded states of pipelines that are migrating to this worker.
 pub struct PreparedPlacements {
-    engine: Arc<dyn Engine>,
+    executor: Arc<dyn Executor>,
     sources: RestoreSources,
     keys: ApiKeys,
     prepared: Mutex<BTreeMap<PipelineKey, (Instant, PreparedPlacement)>>,
 }
 
 impl PreparedPlacements {
-    pub fn new(engine: Arc<dyn Engine>, sources: RestoreSources, keys: ApiKeys) -> PreparedPlacements {
-        PreparedPlacements { engine, sources, keys, prepared: Mutex::default() }
+    pub fn new(executor: Arc<dyn Executor>, sources: RestoreSources, keys: ApiKeys) -> PreparedPlacements {
+        PreparedPlacements { executor, sources, keys, prepared: Mutex::default() }
     }
 
     /// Takes the preloaded state of a pipeline, if it matches this order.
@@ -85,7 +85,7 @@ impl PreparedPlacements {
         let found = newest_checkpoint(&self.sources, query, None, &is_wanted, &|_| ()).await;
         let found = found.ok_or_else(|| gone("its checkpoint was not found in time".into()))?;
         self.sources.keep_segments(&found.content).await;
-        let prepared = self.engine.prepare(order.clone(), found.content).await;
+        let prepared = self.executor.prepare(order.clone(), found.content).await;
         let prepared = prepared.map_err(|refused| gone(refused.to_string()))?;
         self.prepared.lock().extend(prepared.map(|prepared| (pipeline.clone(), (Instant::now(), prepared))));
         Ok(())

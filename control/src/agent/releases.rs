@@ -1,16 +1,16 @@
 //! How a placement releases its pipeline: it stops, and hands its state to the successor.
 //!
 //! ```text
-//!   Release ─────> engine.release ──state──> kept here, and sent to the successor, unless that begins with the last
+//!   Release ─────> executor.release ──state──> kept here, and sent to the successor, unless that begins with the last
 //!                       │                    checkpoint ──> Released
 //!                       │ not now                                      └── not taken ──> Stranded: it runs here again
 //!                       └──> retried                                                     under a higher epoch
-//!   newer order ─> engine.release ──state──> kept here for it
+//!   newer order ─> executor.release ──state──> kept here for it
 //! ```
 
 use super::assignments::Assignments;
 use super::endings::{RequestedState, Successor};
-use super::engine::{ReleasedState, STILL_VERIFYING, StopMode};
+use super::executor::{ReleasedState, STILL_VERIFYING, StopMode};
 use super::handover::Handover;
 use super::preparations::{PREPARATION_LIMIT, PlannedMove};
 use super::tracked_assignment::{AssignmentStage, TrackedAssignment, keeps_state};
@@ -33,16 +33,16 @@ impl Assignments {
         let epoch = old.order.epoch;
         let is_newest = order.last_run.as_ref().is_none_or(|run| run.epoch <= epoch);
         let inherits_state = is_newest && (keeps_state(order) || keeps_state(&old.order));
-        if inherits_state && self.engine.release(key, epoch).is_ok() {
+        if inherits_state && self.executor.release(key, epoch).is_ok() {
             self.endings.release(key, epoch, None);
             self.endings.stop(key, epoch, now + REPLACE_WITH_STATE_LIMIT);
-        } else if self.engine.stop(key, epoch, StopMode::Graceful).is_ok() {
+        } else if self.executor.stop(key, epoch, StopMode::Graceful).is_ok() {
             self.endings.forget_release(key, epoch);
             self.endings.stop(key, epoch, now + REPLACE_LIMIT);
         }
     }
 
-    /// Handles an order to move a pipeline to another worker. If the engine does not run it yet, the state request is
+    /// Handles an order to move a pipeline to another worker. If the executor does not run it yet, the state request is
     /// deferred.
     pub(super) fn release(&mut self, key: &PipelineKey, epoch: EpochNumber, successor: Successor, now: Duration) {
         let Some(assignment) = self.assignments.get(key).filter(|assignment| assignment.order.epoch == epoch) else {
@@ -95,9 +95,9 @@ impl Assignments {
         }
     }
 
-    /// Requests the state of a placement from the engine.
+    /// Requests the state of a placement from the executor.
     fn request_release(&mut self, key: &PipelineKey, epoch: EpochNumber, now: Duration) {
-        if self.engine.release(key, epoch).is_ok() {
+        if self.executor.release(key, epoch).is_ok() {
             return;
         }
         match self
@@ -113,7 +113,7 @@ impl Assignments {
         }
     }
 
-    /// Handles the engine's result of a release.
+    /// Handles the executor's result of a release.
     pub(super) fn released(
         &mut self,
         key: &PipelineKey,

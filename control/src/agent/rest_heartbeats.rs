@@ -4,7 +4,7 @@
 //! a WebSocket is tried again after [`CYCLES`] heartbeats.
 
 use super::AgentConfig;
-use super::engine::Engine;
+use super::executor::Executor;
 use bytes::Bytes;
 use hyper::{Method, StatusCode};
 use rarog_api::http_client::{HttpClient, HttpResponse};
@@ -33,11 +33,11 @@ pub struct RestHeartbeats<'a> {
 
 impl RestHeartbeats<'_> {
     /// Registers and sends heartbeats, until the next WebSocket attempt is due or a request fails.
-    pub async fn run(&self, engine: &dyn Engine) -> Result<(), String> {
-        let mut period = self.register(&engine.metrics()).await?;
+    pub async fn run(&self, executor: &dyn Executor) -> Result<(), String> {
+        let mut period = self.register(&executor.metrics()).await?;
         for _ in 0..CYCLES {
             sleep(period).await;
-            let metrics = engine.metrics();
+            let metrics = executor.metrics();
             let path = format!("/api/v1/cluster/workers/{}/heartbeat", self.config.worker);
             let response = self.post(&path, &heartbeat(&metrics)).await?;
             if response.status == StatusCode::NOT_FOUND {

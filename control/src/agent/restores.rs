@@ -1,6 +1,6 @@
 //! Fetches the checkpoint that a placement starts from.
 
-use super::engine::Engine;
+use super::executor::Executor;
 use super::merges::merge;
 use super::newest_epochs::OUTDATED_EPOCH;
 use super::preparations::PreparedPlacements;
@@ -59,7 +59,7 @@ pub async fn restore(
     request: WaitingPlacement,
     sources: &RestoreSources,
     prepared: &PreparedPlacements,
-    engine: &dyn Engine,
+    executor: &dyn Executor,
     replicator: &CheckpointReplicator,
     updates: &mpsc::Sender<RestoreProgress>,
 ) {
@@ -74,7 +74,8 @@ pub async fn restore(
         StateSource::Own(source) => source,
         StateSource::Replicas(replicas, Some(source)) if source.id.epoch >= replicas.epoch => source,
         StateSource::Replicas(replicas, first) => {
-            let Some((state, note)) = merge(&order, &replicas, first, sources, engine, &is_wanted, &waits).await else {
+            let Some((state, note)) = merge(&order, &replicas, first, sources, executor, &is_wanted, &waits).await
+            else {
                 return;
             };
             if let Some((chunk, content)) = &state {

@@ -4,8 +4,8 @@ mod fake_coordinator;
 mod slow_disk;
 mod takeover;
 
-use super::engine::{Engine, EngineEvent};
-use super::fake_engine::FakeEngine;
+use super::executor::{Executor, ExecutorEvent};
+use super::fake_executor::FakeExecutor;
 use super::{Agent, AgentConfig, AgentEnd};
 use fake_coordinator::{FakeCoordinator, Pipes, until};
 use rarog_api::seams::Seams;
@@ -21,12 +21,12 @@ use tokio::time::Instant;
 const A: &str = "a:1";
 const B: &str = "b:1";
 
-fn start(pipes: &Arc<Pipes>, coordinators: &[&str]) -> (Agent, FakeEngine) {
+fn start(pipes: &Arc<Pipes>, coordinators: &[&str]) -> (Agent, FakeExecutor) {
     start_on(pipes.seams(), coordinators)
 }
 
-fn start_on(seams: Seams, coordinators: &[&str]) -> (Agent, FakeEngine) {
-    let engine = FakeEngine::default();
+fn start_on(seams: Seams, coordinators: &[&str]) -> (Agent, FakeExecutor) {
+    let executor = FakeExecutor::default();
     let config = AgentConfig {
         zone: None,
         worker: WorkerId::new("w"),
@@ -36,9 +36,10 @@ fn start_on(seams: Seams, coordinators: &[&str]) -> (Agent, FakeEngine) {
         address: "http://w:9000".into(),
         capacity: Capacity { cpu_cores: 1, pipelines_running: 0, max_pipelines: 100 },
     };
-    let agent = Agent::start(config, Arc::new(engine.clone()), seams, CopyStore::in_memory(), ObjectStores::default())
-        .expect("an empty disk can be read");
-    (agent, engine)
+    let agent =
+        Agent::start(config, Arc::new(executor.clone()), seams, CopyStore::in_memory(), ObjectStores::default())
+            .expect("an empty disk can be read");
+    (agent, executor)
 }
 
 fn key() -> PipelineKey {
@@ -58,9 +59,9 @@ async fn pings_do_not_pile_up_behind_slow_metrics() {
     const NUMBERS: std::ops::RangeInclusive<u64> = 1_000_000..=1_000_039;
     let pipes = Pipes::new();
     let coordinator = pipes.coordinator(A);
-    let (_agent, engine) = start(&pipes, &[A]);
+    let (_agent, executor) = start(&pipes, &[A]);
     run_one(&coordinator).await;
-    engine.set_metrics_delay(Duration::from_millis(50));
+    executor.set_metrics_delay(Duration::from_millis(50));
     for number in NUMBERS {
         coordinator.broadcast(ToAgent::Ping { number, is_brief: false });
     }
@@ -197,14 +198,14 @@ async fn switches_on_quorum_loss_without_flapping() {
 async fn changes_during_handshake_are_reported() {
     let pipes = Pipes::new();
     let coordinator = pipes.coordinator(A);
-    let (_agent, engine) = start(&pipes, &[A]);
+    let (_agent, executor) = start(&pipes, &[A]);
     run_one(&coordinator).await;
     coordinator.welcome_after(Duration::from_secs(1));
     let before = coordinator.opened();
     coordinator.close();
     until("it has called again", || coordinator.opened() > before).await;
     let phase = Phase::Degraded { reason: "the broker is gone".into() };
-    engine.emit(EngineEvent::Phase { pipeline: key(), epoch: 1, phase });
+    executor.emit(ExecutorEvent::Phase { pipeline: key(), epoch: 1, phase });
     until("it is told", || {
         coordinator.has_received(|frame| is_report(frame, |phase| matches!(phase, Phase::Degraded { .. })))
     })
@@ -215,24 +216,24 @@ async fn changes_during_handshake_are_reported() {
 async fn pipelines_keep_running_without_coordinators() {
     let pipes = Pipes::new();
     let coordinator = pipes.coordinator(A);
-    let (_agent, engine) = start(&pipes, &[A]);
+    let (_agent, executor) = start(&pipes, &[A]);
     run_one(&coordinator).await;
     pipes.remove(A);
     coordinator.close();
     tokio::time::sleep(Duration::from_mins(10)).await;
-    assert_eq!(engine.running(), BTreeMap::from([(key(), 1)]));
+    assert_eq!(executor.running(), BTreeMap::from([(key(), 1)]));
 }
 
 #[tokio::test(start_paused = true)]
 async fn shutdown_stops_pipelines_and_disconnects_promptly() {
     let pipes = Pipes::new();
     let coordinator = pipes.coordinator(A);
-    let (agent, engine) = start(&pipes, &[A]);
+    let (agent, executor) = start(&pipes, &[A]);
     run_one(&coordinator).await;
     let began = Instant::now();
     agent.shutdown(began + Duration::from_secs(8)).await;
     assert!(began.elapsed() < Duration::from_secs(2), "{:?}", began.elapsed());
-    assert!(engine.running().is_empty());
+    assert!(executor.running().is_empty());
     until("it takes leave", || coordinator.has_received(|frame| matches!(frame, ToCoordinator::Farewell { .. }))).await;
 }
 
@@ -241,18 +242,18 @@ async fn shutdown_waits_for_handover() {
     for alone in [false, true] {
         let pipes = Pipes::new();
         let coordinator = pipes.coordinator(A);
-        let (agent, engine) = start(&pipes, &[A]);
+        let (agent, executor) = start(&pipes, &[A]);
         run_one(&coordinator).await;
         let began = Instant::now();
         let takes_over = async {
             until("it says so", || coordinator.has_received(|frame| matches!(frame, ToCoordinator::Leaving))).await;
             tokio::time::sleep(Duration::from_secs(1)).await;
-            assert_eq!(engine.running().len(), 1, "the pipeline runs until it is handed over");
+            assert_eq!(executor.running().len(), 1, "the pipeline runs until it is handed over");
             coordinator.broadcast(if alone { ToAgent::Alone } else { ToAgent::Remove { pipeline: key(), epoch: 2 } });
         };
         tokio::join!(agent.shutdown(began + Duration::from_secs(8)), takes_over);
         assert!(began.elapsed() < Duration::from_millis(1_400), "{:?}", began.elapsed());
-        assert!(engine.running().is_empty());
+        assert!(executor.running().is_empty());
     }
 }
 
@@ -260,25 +261,25 @@ async fn shutdown_waits_for_handover() {
 async fn superseded_worker_stops_all_pipelines() {
     let pipes = Pipes::new();
     let coordinator = pipes.coordinator(A);
-    let (agent, engine) = start(&pipes, &[A]);
+    let (agent, executor) = start(&pipes, &[A]);
     run_one(&coordinator).await;
     coordinator.broadcast(ToAgent::Refused { code: "superseded".into(), message: "a newer process".into() });
     assert_eq!(agent.ended().await, AgentEnd::Superseded(WorkerId::new("w")));
-    until("nothing runs", || engine.running().is_empty()).await;
+    until("nothing runs", || executor.running().is_empty()).await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn foreign_cluster_stops_only_idle_worker() {
     let pipes = Pipes::new();
     let coordinator = pipes.coordinator(A);
-    let (agent, engine) = start(&pipes, &[A]);
+    let (agent, executor) = start(&pipes, &[A]);
     run_one(&coordinator).await;
     coordinator.refuse("foreign_cluster");
     let before = coordinator.opened();
     coordinator.close();
     until("it has called again, twice", || coordinator.opened() > before + 1).await;
-    assert_eq!(engine.running(), BTreeMap::from([(key(), 1)]));
-    engine.stop(&key(), 1, super::engine::StopMode::Now).expect("it runs");
+    assert_eq!(executor.running(), BTreeMap::from([(key(), 1)]));
+    executor.stop(&key(), 1, super::executor::StopMode::Now).expect("it runs");
     assert!(matches!(agent.ended().await, AgentEnd::ForeignCluster(_)));
 }
 

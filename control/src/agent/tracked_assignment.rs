@@ -21,7 +21,7 @@ pub struct TrackedAssignment {
     pub confirmed: Option<ConfirmedClients>,
 }
 
-/// The content of [`super::engine::EngineEvent::Subscribed`], until the coordinators have recorded it.
+/// The content of [`super::executor::ExecutorEvent::Subscribed`], until the coordinators have recorded it.
 pub struct ConfirmedClients {
     pub clients: BTreeMap<String, ClientSession>,
     pub restarts: bool,
@@ -76,11 +76,11 @@ pub enum AssignmentStage {
     Recording { request: u64, until: Duration },
     /// Its checkpoint is being fetched.
     Restoring(Arc<()>),
-    /// Installed in the engine.
+    /// Installed in the executor.
     Installed,
     /// Stopped, with its state reserved for a successor.
     HandingOver,
-    /// Rejected by the engine.
+    /// Rejected by the executor.
     Failed,
 }
 

@@ -5,7 +5,7 @@
 use super::gateway::WorkerGateway;
 use super::liveness_report::ClusterHealth;
 use super::replicated_state::ReplicatedState;
-use crate::raft::{Consensus, MemberError, RaftMetrics};
+use crate::raft::{Consensus, MembershipError, RaftMetrics};
 use rarog_api::seams::Pending;
 use rarog_api::wire::WorkerMetrics;
 use rarog_model::ids::{CoordinatorId, WorkerId};
@@ -20,9 +20,13 @@ pub trait ConsensusMonitor: ReplicatedState {
     fn given_up(&self) -> Option<String>;
 
     /// Adds the coordinator at a URL, which must have the id if one is given. Returns its id.
-    fn add_member(&self, node: Option<CoordinatorId>, url: String) -> Pending<'_, Result<CoordinatorId, MemberError>>;
+    fn add_member(
+        &self,
+        node: Option<CoordinatorId>,
+        url: String,
+    ) -> Pending<'_, Result<CoordinatorId, MembershipError>>;
 
-    fn remove_member(&self, node: CoordinatorId) -> Pending<'_, Result<(), MemberError>>;
+    fn remove_member(&self, node: CoordinatorId) -> Pending<'_, Result<(), MembershipError>>;
 }
 
 impl ConsensusMonitor for Consensus {
@@ -34,14 +38,18 @@ impl ConsensusMonitor for Consensus {
         Consensus::fatal_error(self)
     }
 
-    fn add_member(&self, node: Option<CoordinatorId>, url: String) -> Pending<'_, Result<CoordinatorId, MemberError>> {
+    fn add_member(
+        &self,
+        node: Option<CoordinatorId>,
+        url: String,
+    ) -> Pending<'_, Result<CoordinatorId, MembershipError>> {
         Box::pin(async move {
             let node = node.unwrap_or(self.identify(&url).await?);
             Consensus::add_member(self, node, &url).await.map(|()| node)
         })
     }
 
-    fn remove_member(&self, node: CoordinatorId) -> Pending<'_, Result<(), MemberError>> {
+    fn remove_member(&self, node: CoordinatorId) -> Pending<'_, Result<(), MembershipError>> {
         Box::pin(Consensus::remove_member(self, node))
     }
 }

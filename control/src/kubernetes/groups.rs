@@ -8,6 +8,7 @@ use super::api::{KubernetesApi, KubernetesError, KubernetesKind, RETRY};
 use super::manifest::{GroupManifest, ManifestConnector};
 use super::objects::{GroupResource, KubernetesSecret, ObjectMeta, StatefulSet};
 use super::status;
+use crate::migrate::claimant_of_finalizer;
 use crate::raft::Consensus;
 use axum::Router;
 use axum::body::{Body, to_bytes};
@@ -30,8 +31,6 @@ use tokio::time::timeout;
 use tower::ServiceExt;
 
 const KIND: KubernetesKind = KubernetesKind::PipelineGroups;
-/// 0.3.0 claimed a resource with a finalizer of this prefix and the name of its StatefulSet.
-const FINALIZER_PREFIX: &str = "rarog.dev/";
 const CLAIM: &str = "rarog.dev/coordinators";
 /// The uid of a StatefulSet that is being uninstalled, and must leave the resource alone.
 const RELEASED_BY: &str = "rarog.dev/released-by";
@@ -61,7 +60,7 @@ struct LeaderMemory {
 }
 
 fn claimant(metadata: &ObjectMeta) -> Option<&str> {
-    let of_finalizer = metadata.finalizers.iter().find_map(|name| name.strip_prefix(FINALIZER_PREFIX));
+    let of_finalizer = metadata.finalizers.iter().find_map(|name| claimant_of_finalizer(name));
     of_finalizer.or(metadata.annotations.get(CLAIM).map(String::as_str))
 }
 
@@ -70,10 +69,10 @@ fn manifest_of(resource: &GroupResource) -> Result<GroupManifest, ApplyRefusal> 
         .map_err(|error| ApplyRefusal::new(StatusCode::BAD_REQUEST, "invalid_spec", error.to_string()))
 }
 
-/// Returns a patch that sets both annotations, and removes the finalizer of 0.3.0.
+/// Returns a patch that sets both annotations, and removes a claim by finalizer.
 fn claim_patch(metadata: &ObjectMeta, claim: Option<&str>, released_by: Option<&str>) -> Value {
     let finalizers: Vec<&String> =
-        metadata.finalizers.iter().filter(|name| !name.starts_with(FINALIZER_PREFIX)).collect();
+        metadata.finalizers.iter().filter(|name| claimant_of_finalizer(name).is_none()).collect();
     let annotations = json!({CLAIM: claim, RELEASED_BY: released_by});
     json!({"metadata": {"resourceVersion": metadata.resource_version, "annotations": annotations, "finalizers": finalizers}})
 }
@@ -210,7 +209,7 @@ impl GroupReconciler<'_> {
         consensus: &Consensus,
     ) -> Result<(), KubernetesError> {
         let metadata = &resource.metadata;
-        let has_finalizer = metadata.finalizers.iter().any(|name| name.starts_with(FINALIZER_PREFIX));
+        let has_finalizer = metadata.finalizers.iter().any(|name| claimant_of_finalizer(name).is_some());
         match (claimant(metadata), metadata.deletion_timestamp.is_some()) {
             (None, false) => return self.claim(metadata).await,
             (Some(set), false) if set == self.set => {}

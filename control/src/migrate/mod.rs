@@ -22,6 +22,11 @@ use std::time::Duration;
 
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
+/// Returns the StatefulSet that has claimed a Kubernetes resource with this finalizer, as 0.3.0 did.
+pub fn claimant_of_finalizer(finalizer: &str) -> Option<&str> {
+    finalizer.strip_prefix("rarog.dev/")
+}
+
 /// The release of another server. Those before 0.6.0 state it only in their health.
 #[derive(Deserialize)]
 struct Release {

@@ -15,9 +15,11 @@
 //! whose cluster never formed abandons it and joins the one that did.
 
 use super::consensus::{RaftNode, RaftStartError};
-use super::identity::MemberOrigin;
+use super::identity::NodeOrigin;
 use super::members::CHANGE_MS;
-use super::message::{FoundRequest, Lineage, MemberAnswer, MemberChange, NodeStatus, NodeStatusKind, StatusRequest};
+use super::message::{
+    FoundRequest, Lineage, MembershipAnswer, MembershipChange, NodeStatus, NodeStatusKind, StatusRequest,
+};
 use super::net::CallError;
 use super::snapshot::SNAPSHOT;
 use futures_util::future::join_all;
@@ -95,7 +97,7 @@ impl FormationRound {
         }
         let own = inner.identity.lineage();
         match clusters.into_iter().next() {
-            Some((_, cluster)) if own == Some(cluster) && inner.identity.origin() != MemberOrigin::Admitted => {}
+            Some((_, cluster)) if own == Some(cluster) && inner.identity.origin() != NodeOrigin::Admitted => {}
             Some((_, cluster)) if inner.identity.is_member() && own != Some(cluster) => abandon(inner, cluster).await,
             Some((_, cluster)) if self.may_join() => self.join(inner, cluster, &answers).await,
             Some(_) => {}
@@ -117,13 +119,13 @@ impl FormationRound {
 
     /// Sends a join request.
     async fn join(&mut self, inner: &RaftNode, cluster: Lineage, answers: &BTreeMap<CoordinatorId, NodeStatus>) {
-        let change = MemberChange::Join { node: inner.config.node, url: inner.own_url() };
+        let change = MembershipChange::Join { node: inner.config.node, url: inner.own_url() };
         let wait = Duration::from_millis(CHANGE_MS + RESPONSE_TIMEOUT_MS);
         for node in answers.iter().filter(|(_, peer)| peer.is_member()).map(|(node, _)| *node) {
             let Some(url) = inner.peer_client.contacts().remove(&node) else { continue };
             let call = inner.peer_client.call_in(cluster, node, &url, "/raft/v2/members", change.clone(), wait);
             match call.await {
-                Ok(MemberAnswer::Done(lineage)) => match inner.identity.admit(lineage) {
+                Ok(MembershipAnswer::Done(lineage)) => match inner.identity.admit(lineage) {
                     Ok(_) => {
                         tracing::info!(node = inner.config.node, cluster = %lineage.cluster, "admitted to a cluster");
                         self.admitted = Some(Instant::now());
@@ -131,8 +133,8 @@ impl FormationRound {
                     }
                     Err(error) => inner.peer_client.set_problem(Some(format!("disk error: {error}"))),
                 },
-                Ok(MemberAnswer::NotLeader) => {}
-                Ok(MemberAnswer::Refused(reason)) => inner.peer_client.set_problem(Some(reason)),
+                Ok(MembershipAnswer::NotLeader) => {}
+                Ok(MembershipAnswer::Refused(reason)) => inner.peer_client.set_problem(Some(reason)),
                 Err(error) => tracing::debug!(node = inner.config.node, %error, "a peer did not answer"),
             }
         }
@@ -197,7 +199,7 @@ async fn bind(inner: &RaftNode, cluster: Uuid, answers: &BTreeMap<CoordinatorId,
 /// Returns whether this node bootstrapped a cluster but was never elected in it.
 fn is_unelected_founder(inner: &RaftNode) -> bool {
     inner.identity.is_member()
-        && inner.identity.origin() == MemberOrigin::Founder(inner.config.node)
+        && inner.identity.origin() == NodeOrigin::Founder(inner.config.node)
         && !inner.log.has_led()
 }
 
@@ -217,7 +219,7 @@ async fn initialize(inner: &RaftNode, cluster: Uuid) -> Result<(), String> {
 /// Abandons a cluster that never formed, because the same peers have formed another.
 async fn abandon(inner: &RaftNode, formed: Lineage) {
     let own = inner.identity.lineage().map(|own| own.cluster.to_string()).unwrap_or_default();
-    if inner.log.has_led() || inner.identity.origin() == MemberOrigin::Admitted {
+    if inner.log.has_led() || inner.identity.origin() == NodeOrigin::Admitted {
         let problem = format!(
             "this node belongs to cluster {own}, and its peers to {}: one of them has a wrong list of peers or a wrong folder",
             formed.cluster

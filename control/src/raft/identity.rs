@@ -10,7 +10,7 @@
 //! votes only after a leader has contacted it, since it may have voted before it lost its disk.
 
 use super::log::RaftLog;
-use super::message::{FoundRequest, Lineage, MemberMessage, MemberReply};
+use super::message::{FoundRequest, Lineage, RaftReply, RaftRequest};
 use parking_lot::Mutex;
 use rarog_api::seams::Disk;
 use rarog_model::ids::{CoordinatorId, Uuid};
@@ -33,7 +33,7 @@ struct IdentityFile {
     #[serde(default)]
     recoveries: u32,
     #[serde(default, rename = "role")]
-    origin: MemberOrigin,
+    origin: NodeOrigin,
 }
 
 /// The on-disk format: the contents and their checksum.
@@ -49,7 +49,7 @@ struct SealedIdentity {
 /// How a node joined its cluster.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(super) enum MemberOrigin {
+pub(super) enum NodeOrigin {
     /// The node took part in the bootstrap that the given node initiated.
     Founder(CoordinatorId),
     /// A leader admitted the node.
@@ -124,13 +124,8 @@ impl NodeIdentity {
         let meta = match disk.read(META).map_err(failed)? {
             None if !log.is_blank() => return Err(damaged("it is missing, although a Raft log exists".into())),
             None => {
-                let meta = IdentityFile {
-                    format: FORMAT,
-                    node,
-                    cluster: None,
-                    recoveries: 0,
-                    origin: MemberOrigin::default(),
-                };
+                let meta =
+                    IdentityFile { format: FORMAT, node, cluster: None, recoveries: 0, origin: NodeOrigin::default() };
                 store(&*disk, &meta).map_err(failed)?;
                 meta
             }
@@ -157,30 +152,30 @@ impl NodeIdentity {
     }
 
     /// How this node joined its cluster.
-    pub(super) fn origin(&self) -> MemberOrigin {
+    pub(super) fn origin(&self) -> NodeOrigin {
         self.inner.lock().meta.origin
     }
 
     /// Returns whether this node is a member, or will become one without further action.
     pub(super) fn is_member(&self) -> bool {
         let inner = self.inner.lock();
-        inner.is_sealed || (inner.meta.cluster.is_some() && inner.meta.origin == MemberOrigin::Admitted)
+        inner.is_sealed || (inner.meta.cluster.is_some() && inner.meta.origin == NodeOrigin::Admitted)
     }
 
     /// Validates a call from another member. Returns the rejection, or `None` to accept the call.
-    pub(super) fn check<T, R>(&self, envelope: &MemberMessage<T>, call: CallKind) -> Option<MemberReply<R>> {
+    pub(super) fn check<T, R>(&self, envelope: &RaftRequest<T>, call: CallKind) -> Option<RaftReply<R>> {
         let mut inner = self.inner.lock();
         if envelope.to != inner.meta.node {
-            return Some(MemberReply::OtherNode(inner.meta.node));
+            return Some(RaftReply::OtherNode(inner.meta.node));
         }
-        let Some(cluster) = inner.meta.cluster else { return Some(MemberReply::NotReady) };
+        let Some(cluster) = inner.meta.cluster else { return Some(RaftReply::NotReady) };
         let mine = Lineage { cluster, recoveries: inner.meta.recoveries };
         if envelope.lineage != mine {
-            return Some(MemberReply::Foreign(mine));
+            return Some(RaftReply::Foreign(mine));
         }
-        let awaits_leader = inner.meta.origin == MemberOrigin::Admitted && self.log.is_blank();
+        let awaits_leader = inner.meta.origin == NodeOrigin::Admitted && self.log.is_blank();
         match call {
-            CallKind::Vote | CallKind::PreVote if awaits_leader => return Some(MemberReply::NotReady),
+            CallKind::Vote | CallKind::PreVote if awaits_leader => return Some(RaftReply::NotReady),
             CallKind::Vote | CallKind::Lead => inner.is_sealed = true,
             CallKind::PreVote | CallKind::Other => {}
         }
@@ -190,11 +185,11 @@ impl NodeIdentity {
     /// Binds this node to a cluster that is being bootstrapped. Returns whether it succeeded.
     pub(super) fn bind(&self, found: &FoundRequest) -> io::Result<bool> {
         self.change(|inner| {
-            if inner.is_sealed || (inner.meta.cluster.is_some() && inner.meta.origin == MemberOrigin::Admitted) {
+            if inner.is_sealed || (inner.meta.cluster.is_some() && inner.meta.origin == NodeOrigin::Admitted) {
                 return false;
             }
             inner.meta.cluster = Some(found.cluster);
-            inner.meta.origin = MemberOrigin::Founder(found.initiator);
+            inner.meta.origin = NodeOrigin::Founder(found.initiator);
             true
         })
     }
@@ -217,7 +212,7 @@ impl NodeIdentity {
             }
             inner.meta.cluster = Some(lineage.cluster);
             inner.meta.recoveries = lineage.recoveries;
-            inner.meta.origin = MemberOrigin::Admitted;
+            inner.meta.origin = NodeOrigin::Admitted;
             true
         })
     }
@@ -226,7 +221,7 @@ impl NodeIdentity {
     pub(super) fn forget(&self) -> io::Result<()> {
         self.change(|inner| {
             *inner = IdentityState {
-                meta: IdentityFile { cluster: None, recoveries: 0, origin: MemberOrigin::default(), ..inner.meta },
+                meta: IdentityFile { cluster: None, recoveries: 0, origin: NodeOrigin::default(), ..inner.meta },
                 is_sealed: false,
             };
             true
@@ -293,8 +288,8 @@ mod tests {
         FoundRequest { cluster, initiator: 1, boot: 0 }
     }
 
-    fn call(identity: &NodeIdentity, cluster: Uuid, call: CallKind) -> Result<(), MemberReply<()>> {
-        let envelope = MemberMessage { lineage: Lineage { cluster, recoveries: 0 }, from: 1, to: 2, message: () };
+    fn call(identity: &NodeIdentity, cluster: Uuid, call: CallKind) -> Result<(), RaftReply<()>> {
+        let envelope = RaftRequest { lineage: Lineage { cluster, recoveries: 0 }, from: 1, to: 2, message: () };
         identity.check(&envelope, call).map_or(Ok(()), Err)
     }
 
@@ -306,10 +301,10 @@ mod tests {
     async fn blank_node_can_rebind_until_it_votes() {
         let disk = Arc::new(MemoryDisk::new());
         let (identity, _) = open(&disk);
-        assert!(matches!(call(&identity, OURS, CallKind::Vote), Err(MemberReply::NotReady)));
+        assert!(matches!(call(&identity, OURS, CallKind::Vote), Err(RaftReply::NotReady)));
         assert!(identity.bind(&found(OTHER)).expect("the disk works"));
         assert!(identity.bind(&found(OURS)).expect("the disk works"));
-        assert!(matches!(call(&identity, OTHER, CallKind::Vote), Err(MemberReply::Foreign(_))));
+        assert!(matches!(call(&identity, OTHER, CallKind::Vote), Err(RaftReply::Foreign(_))));
         assert!(call(&identity, OURS, CallKind::PreVote).is_ok());
         assert!(identity.bind(&found(OURS)).expect("the disk works"), "a pre-vote promises nothing");
         assert!(call(&identity, OURS, CallKind::Vote).is_ok());
@@ -331,11 +326,11 @@ mod tests {
         let (identity, mut log) = open(&disk);
         assert!(identity.admit(Lineage { cluster: OURS, recoveries: 0 }).expect("the disk works"));
         for kind in [CallKind::Vote, CallKind::PreVote] {
-            assert!(matches!(call(&identity, OURS, kind), Err(MemberReply::NotReady)));
+            assert!(matches!(call(&identity, OURS, kind), Err(RaftReply::NotReady)));
         }
         assert!(call(&identity, OURS, CallKind::Lead).is_ok());
         assert!(
-            matches!(call(&identity, OURS, CallKind::Vote), Err(MemberReply::NotReady)),
+            matches!(call(&identity, OURS, CallKind::Vote), Err(RaftReply::NotReady)),
             "nothing is on its disk yet"
         );
         vote(&mut log).await;
@@ -348,12 +343,12 @@ mod tests {
         let (identity, _) = open(&disk);
         identity.bind(&found(OURS)).expect("the disk works");
         let lineage = Lineage { cluster: OURS, recoveries: 0 };
-        let other = identity.check::<_, ()>(&MemberMessage { lineage, from: 1, to: 3, message: () }, CallKind::Other);
-        assert!(matches!(other, Some(MemberReply::OtherNode(2))));
+        let other = identity.check::<_, ()>(&RaftRequest { lineage, from: 1, to: 3, message: () }, CallKind::Other);
+        assert!(matches!(other, Some(RaftReply::OtherNode(2))));
         identity.count_recovery().expect("the disk works");
         assert!(matches!(
             call(&identity, OURS, CallKind::Other),
-            Err(MemberReply::Foreign(Lineage { recoveries: 1, .. }))
+            Err(RaftReply::Foreign(Lineage { recoveries: 1, .. }))
         ));
     }
 

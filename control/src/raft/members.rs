@@ -4,7 +4,7 @@
 //! once it has caught up. A node is added only if it responds, and removed only if a majority of the others does.
 
 use super::consensus::{Consensus, RaftNode};
-use super::message::{Lineage, MemberAnswer, MemberChange, NodeStatus, NodeStatusKind, StatusRequest};
+use super::message::{Lineage, MembershipAnswer, MembershipChange, NodeStatus, NodeStatusKind, StatusRequest};
 use super::net::CallError;
 use super::types::{Proposal, RaftHandle, StoredMembership};
 use futures_util::future::join_all;
@@ -35,7 +35,7 @@ const START_TIMEOUT: Duration = Duration::from_secs(3);
 /// An error from a membership change.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
-pub enum MemberError {
+pub enum MembershipError {
     #[error("this coordinator reaches no leader: try again, or ask another; `rarog status` names the cause")]
     NoLeader,
     /// The change was rejected for the given reason.
@@ -64,30 +64,32 @@ impl Consensus {
     }
 
     /// Returns the id of the coordinator at a URL, which may still be starting.
-    pub async fn identify(&self, url: &str) -> Result<CoordinatorId, MemberError> {
+    pub async fn identify(&self, url: &str) -> Result<CoordinatorId, MembershipError> {
         let deadline = Instant::now() + START_TIMEOUT;
         loop {
             match status(&self.inner, url).await {
                 Ok(status) => return Ok(status.node),
-                Err(error) if Instant::now() >= deadline => return Err(MemberError::Refused(no_answer(url, &error))),
+                Err(error) if Instant::now() >= deadline => {
+                    return Err(MembershipError::Refused(no_answer(url, &error)));
+                }
                 Err(_) => sleep(Duration::from_millis(POLL_INTERVAL_MS)).await,
             }
         }
     }
 
     /// Adds a running coordinator, and waits until it votes.
-    pub async fn add_member(&self, node: CoordinatorId, url: &str) -> Result<(), MemberError> {
-        change(&self.inner, MemberChange::Add { node, url: url.into() }).await
+    pub async fn add_member(&self, node: CoordinatorId, url: &str) -> Result<(), MembershipError> {
+        change(&self.inner, MembershipChange::Add { node, url: url.into() }).await
     }
 
     /// Removes a coordinator, unless the others would have no quorum.
-    pub async fn remove_member(&self, node: CoordinatorId) -> Result<(), MemberError> {
-        change(&self.inner, MemberChange::Remove { node }).await
+    pub async fn remove_member(&self, node: CoordinatorId) -> Result<(), MembershipError> {
+        change(&self.inner, MembershipChange::Remove { node }).await
     }
 }
 
 /// Applies a membership change, forwarding it to the leader if necessary.
-pub(super) async fn change(inner: &RaftNode, change: MemberChange) -> Result<(), MemberError> {
+pub(super) async fn change(inner: &RaftNode, change: MembershipChange) -> Result<(), MembershipError> {
     let deadline = Instant::now() + Duration::from_millis(super::DEFAULT_LEADER_TIMEOUT_MS);
     loop {
         let leadership = inner.leadership.borrow().clone();
@@ -99,43 +101,43 @@ pub(super) async fn change(inner: &RaftNode, change: MemberChange) -> Result<(),
                 if let Err(error) = &call
                     && error.may_have_been_processed()
                 {
-                    return Err(MemberError::OutcomeUnknown(error.to_string()));
+                    return Err(MembershipError::OutcomeUnknown(error.to_string()));
                 }
                 call.ok()
             }
             _ => None,
         };
         match answer {
-            Some(MemberAnswer::Done(_)) => return Ok(()),
-            Some(MemberAnswer::Refused(reason)) => return Err(MemberError::Refused(reason)),
-            Some(MemberAnswer::NotLeader) | None if Instant::now() < deadline => {
+            Some(MembershipAnswer::Done(_)) => return Ok(()),
+            Some(MembershipAnswer::Refused(reason)) => return Err(MembershipError::Refused(reason)),
+            Some(MembershipAnswer::NotLeader) | None if Instant::now() < deadline => {
                 sleep(Duration::from_millis(POLL_INTERVAL_MS)).await;
             }
-            Some(MemberAnswer::NotLeader) | None => return Err(MemberError::NoLeader),
+            Some(MembershipAnswer::NotLeader) | None => return Err(MembershipError::NoLeader),
         }
     }
 }
 
 /// Passes a join request on to the leader, which may have been added after the sender's peers were configured.
-pub(super) async fn relay_join(inner: &RaftNode, join: MemberChange) -> MemberAnswer {
+pub(super) async fn relay_join(inner: &RaftNode, join: MembershipChange) -> MembershipAnswer {
     let leadership = inner.leadership.borrow().clone();
     match (leadership.leader, leadership.url) {
         (Some(leader), Some(url)) if leader != inner.config.node => {
             let call = inner.peer_client.call(leader, &url, "/raft/v2/members", join, Duration::from_millis(CHANGE_MS));
-            call.await.unwrap_or(MemberAnswer::NotLeader)
+            call.await.unwrap_or(MembershipAnswer::NotLeader)
         }
         _ => apply_on_leader(inner, join).await,
     }
 }
 
 /// Applies a membership change if this node is the leader.
-pub(super) async fn apply_on_leader(inner: &RaftNode, change: MemberChange) -> MemberAnswer {
+pub(super) async fn apply_on_leader(inner: &RaftNode, change: MembershipChange) -> MembershipAnswer {
     let (Some(raft), Some(lineage)) = (inner.raft(), inner.identity.lineage()) else {
-        return MemberAnswer::NotLeader;
+        return MembershipAnswer::NotLeader;
     };
     let applying = timeout(Duration::from_millis(CHANGE_MS), steps(inner, &raft, lineage, change));
     applying.await.unwrap_or_else(|_| {
-        MemberAnswer::Refused(
+        MembershipAnswer::Refused(
             "the membership change timed out, and may still complete: check with `rarog members` that all coordinators \
              are reachable"
                 .into(),
@@ -143,35 +145,35 @@ pub(super) async fn apply_on_leader(inner: &RaftNode, change: MemberChange) -> M
     })
 }
 
-async fn steps(inner: &RaftNode, raft: &RaftHandle, lineage: Lineage, change: MemberChange) -> MemberAnswer {
+async fn steps(inner: &RaftNode, raft: &RaftHandle, lineage: Lineage, change: MembershipChange) -> MembershipAnswer {
     if !raft.metrics().borrow_watched().state.is_leader() {
-        return MemberAnswer::NotLeader;
+        return MembershipAnswer::NotLeader;
     }
     let result = match change {
-        MemberChange::Join { node, url } => join(inner, raft, node, url).await,
-        MemberChange::Add { node, url } => add(inner, raft, lineage, node, url).await,
-        MemberChange::AddLearner { node, url } => add_learner(raft, node, url).await,
-        MemberChange::Remove { node } => remove_for_good(inner, raft, lineage, node).await,
-        MemberChange::Voters { nodes } => {
+        MembershipChange::Join { node, url } => join(inner, raft, node, url).await,
+        MembershipChange::Add { node, url } => add(inner, raft, lineage, node, url).await,
+        MembershipChange::AddLearner { node, url } => add_learner(raft, node, url).await,
+        MembershipChange::Remove { node } => remove_for_good(inner, raft, lineage, node).await,
+        MembershipChange::Voters { nodes } => {
             let voters: BTreeSet<CoordinatorId> = nodes.into_iter().collect();
             changed(raft.change_membership(voters, false).await)
         }
     };
     match result {
-        Ok(()) => MemberAnswer::Done(lineage),
+        Ok(()) => MembershipAnswer::Done(lineage),
         Err(answer) => answer,
     }
 }
 
 /// Admits a node that has no log.
-async fn join(inner: &RaftNode, raft: &RaftHandle, node: CoordinatorId, url: String) -> Result<(), MemberAnswer> {
+async fn join(inner: &RaftNode, raft: &RaftHandle, node: CoordinatorId, url: String) -> Result<(), MembershipAnswer> {
     let is_known = raft.metrics().borrow_watched().membership_config.get_node(&node).is_some();
     if !is_known && !inner.admits(node) {
         let cluster = lineage_text(inner);
         let reason = format!(
             "coordinator {node} is not a member of cluster {cluster}: add it first, with `rarog members add {url}`"
         );
-        return Err(MemberAnswer::Refused(reason));
+        return Err(MembershipAnswer::Refused(reason));
     }
     if raft.metrics().borrow_watched().membership_config.voter_ids().any(|voter| voter == node) {
         tracing::warn!(
@@ -245,7 +247,7 @@ async fn record(
     raft: &RaftHandle,
     node: CoordinatorId,
     admission: Admission,
-) -> Result<(), MemberAnswer> {
+) -> Result<(), MembershipAnswer> {
     let state = inner.published.state.borrow().clone();
     if state.admission_of(node) == Some(admission) {
         return Ok(());
@@ -260,10 +262,10 @@ async fn add(
     lineage: Lineage,
     node: CoordinatorId,
     url: String,
-) -> Result<(), MemberAnswer> {
+) -> Result<(), MembershipAnswer> {
     let metrics = raft.metrics();
     let members = list(inner, &metrics.borrow_watched().membership_config);
-    check_newcomer(inner, &members, lineage, node, &url).await.map_err(MemberAnswer::Refused)?;
+    check_newcomer(inner, &members, lineage, node, &url).await.map_err(MembershipAnswer::Refused)?;
     record(inner, raft, node, Admission::Added).await?;
     // A leader that lists the node among its peers may already have added it.
     if metrics.borrow_watched().membership_config.get_node(&node).is_none() {
@@ -273,7 +275,7 @@ async fn add(
         let (votes, has_caught_up, is_changing) = {
             let metrics = metrics.borrow_watched();
             if !metrics.state.is_leader() {
-                return Err(MemberAnswer::NotLeader);
+                return Err(MembershipAnswer::NotLeader);
             }
             let committed = &metrics.committed_membership_config;
             let matched = metrics.replication.as_ref().and_then(|all| all.get(&node).copied().flatten());
@@ -294,7 +296,7 @@ async fn add(
     }
 }
 
-async fn add_learner(raft: &RaftHandle, node: CoordinatorId, url: String) -> Result<(), MemberAnswer> {
+async fn add_learner(raft: &RaftHandle, node: CoordinatorId, url: String) -> Result<(), MembershipAnswer> {
     changed(raft.add_learner(node, BasicNode { addr: url }, false).await)
 }
 
@@ -304,7 +306,7 @@ async fn remove_for_good(
     raft: &RaftHandle,
     lineage: Lineage,
     node: CoordinatorId,
-) -> Result<(), MemberAnswer> {
+) -> Result<(), MembershipAnswer> {
     let _removal = inner.removal.lock().await;
     let members = list(inner, &raft.metrics().borrow_watched().membership_config);
     let remaining: Vec<&ClusterMember> = members.iter().filter(|member| member.votes && member.node != node).collect();
@@ -321,7 +323,7 @@ async fn remove_for_good(
     let down: Vec<CoordinatorId> = down.map(|(member, _)| member.node).collect();
     if !down.is_empty() && 2 * down.len() >= remaining.len() {
         let names = down.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
-        return Err(MemberAnswer::Refused(format!(
+        return Err(MembershipAnswer::Refused(format!(
             "without coordinator {node}, only {} of {} would be up, which is no quorum: first start or remove those that \
              are down ({names})",
             remaining.len() - down.len(),
@@ -331,13 +333,13 @@ async fn remove_for_good(
     if node == inner.config.node && !remaining.is_empty() {
         // Only a leader that stays can record the removal.
         inner.transfer_leadership(raft, |voter| !down.contains(voter)).await;
-        return Err(MemberAnswer::NotLeader);
+        return Err(MembershipAnswer::NotLeader);
     }
     remove(raft, node).await?;
     record(inner, raft, node, Admission::Removed).await
 }
 
-async fn remove(raft: &RaftHandle, node: CoordinatorId) -> Result<(), MemberAnswer> {
+async fn remove(raft: &RaftHandle, node: CoordinatorId) -> Result<(), MembershipAnswer> {
     let (votes, is_known, voters) = {
         let receiver = raft.metrics();
         let metrics = receiver.borrow_watched();
@@ -346,7 +348,7 @@ async fn remove(raft: &RaftHandle, node: CoordinatorId) -> Result<(), MemberAnsw
     };
     let nodes = BTreeSet::from([node]);
     if votes && voters.len() == 1 {
-        return Err(MemberAnswer::Refused(format!("coordinator {node} is the only voter")));
+        return Err(MembershipAnswer::Refused(format!("coordinator {node} is the only voter")));
     }
     if votes {
         changed(raft.change_membership(ChangeMembers::RemoveVoters(nodes), false).await)
@@ -363,10 +365,10 @@ fn lineage_text(inner: &RaftNode) -> String {
 
 fn changed<T>(
     result: Result<T, RaftError<super::types::TypeConfig, ClientWriteError<super::types::TypeConfig>>>,
-) -> Result<(), MemberAnswer> {
+) -> Result<(), MembershipAnswer> {
     match result {
         Ok(_) => Ok(()),
-        Err(RaftError::APIError(ClientWriteError::ForwardToLeader(_))) => Err(MemberAnswer::NotLeader),
-        Err(error) => Err(MemberAnswer::Refused(error.to_string())),
+        Err(RaftError::APIError(ClientWriteError::ForwardToLeader(_))) => Err(MembershipAnswer::NotLeader),
+        Err(error) => Err(MembershipAnswer::Refused(error.to_string())),
     }
 }

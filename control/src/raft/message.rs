@@ -22,16 +22,16 @@ pub(super) struct Lineage {
 
 /// A message between members.
 #[derive(Serialize, Deserialize)]
-pub(super) struct MemberMessage<T> {
+pub(super) struct RaftRequest<T> {
     pub(super) lineage: Lineage,
     pub(super) from: CoordinatorId,
     pub(super) to: CoordinatorId,
     pub(super) message: T,
 }
 
-/// The response to a [`MemberMessage`].
+/// The response to a [`RaftRequest`].
 #[derive(Debug, Serialize, Deserialize)]
-pub(super) enum MemberReply<T> {
+pub(super) enum RaftReply<T> {
     /// The request succeeded.
     Done(T),
     /// This node belongs to another cluster.
@@ -87,7 +87,7 @@ pub(super) enum ReadIndex {
 
 /// A membership change request for the leader.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(super) enum MemberChange {
+pub(super) enum MembershipChange {
     /// A node without a log requests to join.
     Join {
         node: CoordinatorId,
@@ -113,7 +113,7 @@ pub(super) enum MemberChange {
 }
 
 #[derive(Debug, Serialize, Deserialize)]
-pub(super) enum MemberAnswer {
+pub(super) enum MembershipAnswer {
     /// The change was applied.
     Done(Lineage),
     NotLeader,

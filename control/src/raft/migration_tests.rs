@@ -3,7 +3,7 @@
 use super::identity::NodeIdentity;
 use super::journal::Flush;
 use super::log::RaftLog;
-use super::message::{self, AppendRequest, InstallRequest, Lineage, MemberMessage, SubmitRequest};
+use super::message::{self, AppendRequest, InstallRequest, Lineage, RaftRequest, SubmitRequest};
 use super::net::{CallError, PeerClient};
 use super::snapshot;
 use super::types::{LogId, Proposal, RaftLogEntry, RaftMembership, SnapshotMeta, StoredMembership, Vote};
@@ -32,7 +32,7 @@ use tokio::time::Instant;
 const TIMEOUT: Duration = Duration::from_secs(30);
 
 fn sent(message: impl Serialize) -> Bytes {
-    message::encode(&MemberMessage { lineage: Lineage { cluster: id(5), recoveries: 1 }, from: 2, to: 3, message })
+    message::encode(&RaftRequest { lineage: Lineage { cluster: id(5), recoveries: 1 }, from: 2, to: 3, message })
 }
 
 #[test]

@@ -41,7 +41,7 @@ mod types;
 pub use consensus::{Consensus, Leadership, PeerLag, RaftConfig, RaftMetrics, RaftStartError, Timings};
 pub use identity::IdentityError;
 pub use journal::{Flush, JournalError};
-pub use members::MemberError;
+pub use members::MembershipError;
 pub use recovery::Recovery;
 pub use routes::admin_operations;
 pub use submit::{COMMAND_LIMIT_BYTES, DEFAULT_LEADER_TIMEOUT_MS, ReadError, SubmitError};

@@ -4,7 +4,7 @@
 //! that names both clusters.
 
 use super::identity::NodeIdentity;
-use super::message::{self, AppendRequest, InstallRequest, Invitation, Lineage, MemberMessage, MemberReply};
+use super::message::{self, AppendRequest, InstallRequest, Invitation, Lineage, RaftReply, RaftRequest};
 use super::types::{RaftSnapshot, TypeConfig, Vote};
 use crate::migrate::coordinators::PeerReleases;
 use crate::migrate::raft::request_to_v5;
@@ -319,22 +319,22 @@ impl PeerClient {
         message: T,
         timeout: Duration,
     ) -> Result<R, CallError> {
-        let envelope = MemberMessage { lineage, from: self.shared.node, to, message };
+        let envelope = RaftRequest { lineage, from: self.shared.node, to, message };
         let reply = self.post(url, path, &envelope, timeout).await;
         self.track_reachability(
             to,
             reply.as_ref().err().filter(|error| matches!(error, CallError::Http(_) | CallError::Unauthorized(_))),
         );
         match reply? {
-            MemberReply::Done(answer) => {
+            RaftReply::Done(answer) => {
                 self.set_problem_with(to, None);
                 Ok(answer)
             }
-            MemberReply::NotReady => Err(CallError::NotJoined(to, url.into())),
-            MemberReply::OtherNode(other) => {
+            RaftReply::NotReady => Err(CallError::NotJoined(to, url.into())),
+            RaftReply::OtherNode(other) => {
                 Err(CallError::Refused(format!("{url} is node {other}, and not {to}: the lists of peers differ")))
             }
-            MemberReply::Foreign(theirs) => {
+            RaftReply::Foreign(theirs) => {
                 let problem = if theirs.cluster == lineage.cluster {
                     format!(
                         "node {to} at {url} was excluded when cluster {} was recovered by force: it can rejoin \

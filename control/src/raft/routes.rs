@@ -6,8 +6,8 @@
 use super::consensus::{Consensus, RaftNode};
 use super::identity::CallKind;
 use super::message::{
-    self, AppendRequest, FoundRequest, InstallRequest, Invitation, MESSAGE_LIMIT_BYTES, MemberAnswer, MemberChange,
-    MemberMessage, MemberReply, NodeStatus, NodeStatusKind, StatusRequest, SubmitRequest,
+    self, AppendRequest, FoundRequest, InstallRequest, Invitation, MESSAGE_LIMIT_BYTES, MembershipAnswer,
+    MembershipChange, NodeStatus, NodeStatusKind, RaftReply, RaftRequest, StatusRequest, SubmitRequest,
 };
 use super::net::SNAPSHOT_MS;
 use super::snapshot::SNAPSHOT_LIMIT_BYTES;
@@ -184,10 +184,10 @@ async fn member_call<T, R, F>(
 where
     T: DeserializeOwned,
     R: Serialize,
-    F: Future<Output = MemberReply<R>>,
+    F: Future<Output = RaftReply<R>>,
 {
-    answer(body, async |envelope: MemberMessage<T>| {
-        let Some(raft) = inner.raft() else { return MemberReply::NotReady };
+    answer(body, async |envelope: RaftRequest<T>| {
+        let Some(raft) = inner.raft() else { return RaftReply::NotReady };
         if let Some(refused) = inner.identity.check(&envelope, call) {
             return refused;
         }
@@ -197,12 +197,12 @@ where
 }
 
 /// Wraps openraft's response, or returns `NotReady` if it has stopped.
-fn reply<T, E: std::fmt::Display>(result: Result<T, E>) -> MemberReply<T> {
+fn reply<T, E: std::fmt::Display>(result: Result<T, E>) -> RaftReply<T> {
     match result {
-        Ok(answer) => MemberReply::Done(answer),
+        Ok(answer) => RaftReply::Done(answer),
         Err(error) => {
             tracing::debug!(%error, "raft is not responding");
-            MemberReply::NotReady
+            RaftReply::NotReady
         }
     }
 }
@@ -245,24 +245,26 @@ async fn transfer(State(inner): NodeState, RawBody(body): MessageBody) -> Respon
 async fn submit(State(inner): NodeState, RawBody(body): MessageBody) -> Response {
     member_call(&inner, body, CallKind::Other, async |_, submit: SubmitRequest| {
         let wait = Duration::from_millis(submit.wait_ms.min(SUBMIT_LIMIT_MS));
-        MemberReply::Done(inner.commit(submit.command, wait).await)
+        RaftReply::Done(inner.commit(submit.command, wait).await)
     })
     .await
 }
 
 async fn read_index(State(inner): NodeState, RawBody(body): MessageBody) -> Response {
-    member_call(&inner, body, CallKind::Other, async |_, (): ()| MemberReply::Done(inner.confirm_leadership().await))
+    member_call(&inner, body, CallKind::Other, async |_, (): ()| RaftReply::Done(inner.confirm_leadership().await))
         .await
 }
 
 async fn members(State(inner): NodeState, RawBody(body): MessageBody) -> Response {
-    let sender = message::decode(&body).ok().map(|envelope: MemberMessage<MemberChange>| envelope.from);
-    member_call(&inner, body, CallKind::Other, async |_, change: MemberChange| {
-        let answer: MemberAnswer = match change {
-            MemberChange::Join { node, .. } if Some(node) == sender => super::members::relay_join(&inner, change).await,
+    let sender = message::decode(&body).ok().map(|envelope: RaftRequest<MembershipChange>| envelope.from);
+    member_call(&inner, body, CallKind::Other, async |_, change: MembershipChange| {
+        let answer: MembershipAnswer = match change {
+            MembershipChange::Join { node, .. } if Some(node) == sender => {
+                super::members::relay_join(&inner, change).await
+            }
             _ => super::members::apply_on_leader(&inner, change).await,
         };
-        MemberReply::Done(answer)
+        RaftReply::Done(answer)
     })
     .await
 }
@@ -300,7 +302,7 @@ async fn invite(State(inner): NodeState, RawBody(body): MessageBody) -> Response
 }
 
 async fn removed(State(inner): NodeState, RawBody(body): MessageBody) -> Response {
-    let act = async |_, node: CoordinatorId| MemberReply::Done(removal::is_known(&inner, node));
+    let act = async |_, node: CoordinatorId| RaftReply::Done(removal::is_known(&inner, node));
     member_call(&inner, body, CallKind::Other, act).await
 }
 
@@ -319,11 +321,11 @@ async fn init(State(inner): NodeState, JsonBody(init): JsonBody<InitRequest>) ->
 }
 
 async fn add_learner(State(inner): NodeState, JsonBody(learner): JsonBody<LearnerRequest>) -> Json<MembersChanged> {
-    changed(&inner, MemberChange::AddLearner { node: learner.node_id, url: learner.addr }).await
+    changed(&inner, MembershipChange::AddLearner { node: learner.node_id, url: learner.addr }).await
 }
 
 async fn change_membership(State(inner): NodeState, JsonBody(change): JsonBody<VotersRequest>) -> Json<MembersChanged> {
-    changed(&inner, MemberChange::Voters { nodes: change.members }).await
+    changed(&inner, MembershipChange::Voters { nodes: change.members }).await
 }
 
 /// Makes this node a cluster of one: see [`Consensus::recover_force`].
@@ -343,7 +345,7 @@ async fn recover(State(inner): NodeState, JsonBody(request): JsonBody<RecoverReq
     }
 }
 
-async fn changed(inner: &RaftNode, change: MemberChange) -> Json<MembersChanged> {
+async fn changed(inner: &RaftNode, change: MembershipChange) -> Json<MembersChanged> {
     Json(match super::members::change(inner, change).await {
         Ok(()) => MembersChanged { status: MembershipOutcome::Ok, error: None, members: None },
         Err(error) => {

@@ -13,6 +13,6 @@ pub(super) async fn test(
     State(worker): State<Arc<WorkerApi>>,
     JsonBody(ConnectorView { name, connector_type, params, description }): JsonBody<ConnectorView>,
 ) -> Result<Json<ConnectorTest>, ApiError> {
-    let result = worker.engine.test_connector(ConnectorSpec { name, connector_type, params, description }).await;
+    let result = worker.executor.test_connector(ConnectorSpec { name, connector_type, params, description }).await;
     result.map(Json).map_err(|refused| ApiError::bad_request(refused.to_string()))
 }

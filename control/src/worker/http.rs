@@ -5,7 +5,7 @@ use super::standalone::{DeployError, StandalonePipeline, key};
 use super::{
     DeadLetterAccess, FlowObserver, LocalPipelines, OutputLogs, PlacedPipeline, WorkerApi, metrics, observation,
 };
-use crate::agent::engine::Refused;
+use crate::agent::executor::Refused;
 use crate::overview::{OverviewSource, pipeline_findings};
 use axum::Json;
 use axum::extract::State;
@@ -53,7 +53,7 @@ impl WorkerApi {
     /// The cluster's pipelines on this worker, one for each id. Around a rescale, several incarnations share an id: the one that
     /// processes records is chosen, or else the newest.
     pub(super) fn current(&self) -> Vec<PlacedPipeline> {
-        let mut placed = self.membership.placed();
+        let mut placed = self.cluster_link.placed();
         let rank = |it: &PlacedPipeline| {
             (matches!(it.phase, Phase::Running | Phase::Degraded { .. }), it.pipeline.incarnation)
         };
@@ -88,7 +88,7 @@ impl WorkerApi {
     }
 
     pub(super) fn metrics_by_pipeline(&self) -> BTreeMap<PipelineKey, PipelineMetrics> {
-        let metrics = self.engine.metrics();
+        let metrics = self.executor.metrics();
         metrics.pipelines.iter().map(|of| (of.pipeline.clone(), of.clone())).collect()
     }
 
@@ -164,7 +164,7 @@ impl FoundPipeline {
         };
         let source = if worker.keys.may_see_secrets(headers) { source.to_string() } else { redaction::program(source) };
         let (status, reason) = match self {
-            FoundPipeline::Standalone(..) => observation::status(worker.engine.phase(&self.key()).as_ref()),
+            FoundPipeline::Standalone(..) => observation::status(worker.executor.phase(&self.key()).as_ref()),
             FoundPipeline::Cluster(placed) => observation::status(Some(&placed.phase)),
         };
         LocalPipeline {
@@ -281,7 +281,7 @@ pub(super) async fn pipeline_metrics(
 }
 
 pub(super) async fn usage(State(worker): WorkerState) -> Json<WorkerUsage> {
-    let metrics = worker.engine.metrics();
+    let metrics = worker.executor.metrics();
     let emitted: u64 = metrics.pipelines.iter().map(|of| of.events_out).sum();
     let quota = WorkerQuota {
         max_pipelines: worker.standalone.limit(),
@@ -304,14 +304,14 @@ pub(super) async fn health(State(worker): WorkerState) -> Json<WorkerHealthRepor
         worker_id: worker.name.clone(),
         version: env!("CARGO_PKG_VERSION").into(),
         uptime_seconds: worker.uptime_s(worker.started_ms),
-        relay: RelayStatus { connected: worker.membership.is_connected() },
-        disk_problem: worker.engine.disk_problem(),
+        relay: RelayStatus { connected: worker.cluster_link.is_connected() },
+        disk_problem: worker.executor.disk_problem(),
         has_key: !worker.keys.is_open(),
     })
 }
 
 pub(super) async fn ready(State(worker): WorkerState) -> Response {
-    if worker.membership.is_connected() {
+    if worker.cluster_link.is_connected() {
         return Json(Probe::new("ready", ServerRole::Worker)).into_response();
     }
     let message = "no coordinator is connected; the pipelines on this worker keep running";
@@ -319,14 +319,14 @@ pub(super) async fn ready(State(worker): WorkerState) -> Response {
 }
 
 pub(super) async fn prometheus(State(worker): WorkerState) -> impl IntoResponse {
-    let metrics = worker.engine.metrics();
-    let placed = worker.membership.placed();
+    let metrics = worker.executor.metrics();
+    let placed = worker.cluster_link.placed();
     let running = metrics.pipelines.iter().filter_map(|of| {
         let flow = worker.observer.counts(&of.pipeline)?;
         Some(RunningPipeline { group: metrics::group(&placed, &of.pipeline), name: &of.pipeline.name, flow })
     });
     let running: Vec<RunningPipeline> = running.collect();
-    let text = metrics::text(&metrics, &placed, worker.membership.is_connected(), worker.queues.pressure());
+    let text = metrics::text(&metrics, &placed, worker.cluster_link.is_connected(), worker.queues.pressure());
     (
         [("content-type", "text/plain; version=0.0.4")],
         text + &operators::text(&running) + &worker.observe().exposition(),

@@ -1,7 +1,7 @@
 //! Injects events into a pipeline of this worker.
 
 use super::{LocalPipelines, WorkerApi};
-use crate::agent::engine::{InjectedRecord, Refused};
+use crate::agent::executor::{InjectedRecord, Refused};
 use axum::Json;
 use axum::extract::State;
 use axum::http::StatusCode;
@@ -57,7 +57,7 @@ async fn inject(
     for (number, part) in events.chunks(EVENTS_AT_A_TIME).enumerate() {
         let records = part.iter().map(|(_, event)| event.clone());
         let records = records.map(|InjectedEvent { event_type, fields }| InjectedRecord { event_type, fields });
-        let outcome = match worker.engine.inject(&key, records.collect()).await {
+        let outcome = match worker.executor.inject(&key, records.collect()).await {
             Ok(outcome) => outcome,
             Err(Refused::Unknown(key)) if number == 0 => return Err(ApiError::no_pipeline(&key.name)),
             Err(error @ Refused::NotConfirmed) => return Err(ApiError::not_confirmed(error.to_string())),

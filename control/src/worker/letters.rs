@@ -7,7 +7,7 @@ pub use rarog_api::types::{Letter, ReasonCount, Selection};
 
 use super::inspection::LocalState;
 use super::{LocalPipelines, WorkerApi};
-use crate::agent::engine::Refused;
+use crate::agent::executor::Refused;
 use axum::Json;
 use axum::extract::State;
 use axum::http::StatusCode;

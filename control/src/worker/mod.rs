@@ -1,7 +1,7 @@
 //! The worker's REST API, for both standalone and cluster-managed pipelines.
 //!
 //! ```text
-//!   /api/v1/pipelines ──┬──> Standalone ──> Engine     deployed here directly
+//!   /api/v1/pipelines ──┬──> Standalone ──> Executor     deployed here directly
 //!                       └──> Placed                     placed by the cluster; read-only
 //! ```
 
@@ -43,7 +43,7 @@ pub use states::{PipelineStates, RestoreOutcome, UploadedSegments};
 pub use tables::{FoundRows, RowRequest};
 pub use transfers::Transfers;
 
-use crate::agent::engine::Engine;
+use crate::agent::executor::Executor;
 use rarog_api::RouteTable;
 use rarog_api::auth::ApiKeys;
 use rarog_api::cors::PageOrigins;
@@ -81,7 +81,7 @@ pub struct PlacedPipeline {
 }
 
 /// The worker's connection to its cluster.
-pub trait Membership: Send + Sync {
+pub trait ClusterLink: Send + Sync {
     /// Returns the pipelines that the cluster has placed here.
     fn placed(&self) -> Vec<PlacedPipeline>;
     /// Returns whether a coordinator is connected.
@@ -95,7 +95,7 @@ pub trait Membership: Send + Sync {
 /// A worker without a cluster.
 pub struct NoCluster;
 
-impl Membership for NoCluster {
+impl ClusterLink for NoCluster {
     fn placed(&self) -> Vec<PlacedPipeline> {
         Vec::new()
     }
@@ -108,7 +108,7 @@ impl Membership for NoCluster {
 /// The state shared by the API's handlers.
 pub struct WorkerApi {
     pub name: String,
-    pub engine: Arc<dyn Engine>,
+    pub executor: Arc<dyn Executor>,
     pub outputs: Arc<dyn OutputLogs>,
     /// Access to operator statistics.
     pub observer: Arc<dyn FlowObserver>,
@@ -120,7 +120,7 @@ pub struct WorkerApi {
     /// Pipelines that were deployed here directly.
     pub standalone: Standalone,
     /// Access to the cluster-managed pipelines.
-    pub membership: Arc<dyn Membership>,
+    pub cluster_link: Arc<dyn ClusterLink>,
     pub keys: ApiKeys,
     /// The per-address rate limit for mutating requests.
     pub rate: Arc<RateLimit>,

@@ -26,7 +26,7 @@ impl OverviewSource for WorkerApi {
         let mut pipelines = Vec::new();
         for (id, deployed) in self.standalone.all() {
             let key = key(id, &deployed);
-            let (status, reason) = status(self.engine.phase(&key).as_ref());
+            let (status, reason) = status(self.executor.phase(&key).as_ref());
             pipelines.push(ObservedPipeline {
                 id,
                 name: deployed.name.to_string(),
@@ -39,7 +39,7 @@ impl OverviewSource for WorkerApi {
                 ..ObservedPipeline::default()
             });
         }
-        let mut placed = self.membership.placed();
+        let mut placed = self.cluster_link.placed();
         // During a rescale, two incarnations share an id.
         placed.sort_by_key(|of| (of.id, std::cmp::Reverse(of.pipeline.incarnation)));
         placed.dedup_by_key(|of| of.id);
@@ -63,14 +63,14 @@ impl OverviewSource for WorkerApi {
                 ..ObservedPipeline::default()
             });
         }
-        let of_disk = self.engine.disk_problem().map(|error| Problem::of_disk(&self.name, &error));
-        let of_certificate = Findings::of_certificate("this worker", self.engine.certificate_seconds_left());
+        let of_disk = self.executor.disk_problem().map(|error| Problem::of_disk(&self.name, &error));
+        let of_certificate = Findings::of_certificate("this worker", self.executor.certificate_seconds_left());
         let of_keys = self.keys.reload_problem().map(|error| Problem::keys_not_reloaded("this worker", &error));
         Observation {
             kind: ServerKind::Worker,
             name: format!("worker {}", self.name),
             has_key: !self.keys.is_open(),
-            problems: (!self.membership.is_connected())
+            problems: (!self.cluster_link.is_connected())
                 .then(Problem::no_coordinator)
                 .into_iter()
                 .chain(of_disk)

@@ -7,7 +7,7 @@
 
 use super::standalone_checkpoints::LocalCheckpoints;
 use super::standalone_files;
-use crate::agent::engine::{Assignment, Engine, Refused, StopMode};
+use crate::agent::executor::{Assignment, Executor, Refused, StopMode};
 use crate::compile::{CompiledProgram, ConnectorRules, ProgramCompiler};
 use parking_lot::Mutex;
 use rarog_api::coordinator_rpc::OwnershipCheck;
@@ -23,7 +23,7 @@ use std::io;
 use std::sync::Arc;
 
 pub struct Standalone {
-    engine: Arc<dyn Engine>,
+    executor: Arc<dyn Executor>,
     disk: Arc<dyn Disk>,
     clock: Arc<dyn Clock>,
     entropy: Arc<dyn Entropy>,
@@ -59,7 +59,7 @@ pub enum DeployError {
     /// There is no such pipeline.
     #[error("there is no pipeline {0} that was deployed here directly")]
     Unknown(Uuid),
-    /// The engine refused to start the pipeline.
+    /// The executor refused to start the pipeline.
     #[error(transparent)]
     Refused(#[from] Refused),
     /// The pipeline cannot be persisted.
@@ -80,7 +80,7 @@ impl Standalone {
     /// Restarts the persisted pipelines from their checkpoints in `copies`. A pipeline that fails to start is logged
     /// and stays on disk.
     pub fn open(
-        engine: Arc<dyn Engine>,
+        executor: Arc<dyn Executor>,
         disk: Arc<dyn Disk>,
         clock: Arc<dyn Clock>,
         entropy: Arc<dyn Entropy>,
@@ -90,7 +90,7 @@ impl Standalone {
     ) -> io::Result<Standalone> {
         let pipelines = standalone_files::load(&*disk)?;
         let standalone = Standalone {
-            engine,
+            executor,
             disk,
             clock,
             entropy,
@@ -136,7 +136,7 @@ impl Standalone {
     }
 
     /// Persists and starts a pipeline, replacing any with the same id. If either step fails, neither takes effect. Runs
-    /// under the lock, so that concurrent changes apply in the same order on disk and in the engine.
+    /// under the lock, so that concurrent changes apply in the same order on disk and in the executor.
     fn replace(
         &self,
         pipelines: &mut BTreeMap<Uuid, StandalonePipeline>,
@@ -166,7 +166,7 @@ impl Standalone {
         pipelines.remove(&id);
         drop(pipelines);
         let key = key(id, &known);
-        let ended = self.engine.stop(&key, known.epoch, StopMode::Graceful);
+        let ended = self.executor.stop(&key, known.epoch, StopMode::Graceful);
         // Any checkpoint that it stores after this is stale.
         self.copies.forget_now(&[key])?;
         match ended {
@@ -203,7 +203,7 @@ impl Standalone {
         self.run(self.prepare(id, deployed, &program)?)
     }
 
-    /// Builds the install order and validates it by asking the engine for its broker sessions.
+    /// Builds the install order and validates it by asking the executor for its broker sessions.
     fn prepare(
         &self,
         id: Uuid,
@@ -211,7 +211,7 @@ impl Standalone {
         program: &CompiledProgram,
     ) -> Result<Arc<InstallOrder>, DeployError> {
         let order = Arc::new(order(id, deployed, program));
-        self.engine.clients(&order)?;
+        self.executor.clients(&order)?;
         Ok(order)
     }
 
@@ -221,12 +221,12 @@ impl Standalone {
         let checkpoints = Arc::new(LocalCheckpoints(self.copies.clone()));
         let ownership = Arc::new(AlwaysOwner);
         let checkpoints = Some(checkpoints as Arc<_>);
-        self.engine.install(Assignment { order, state, prepared: None, ownership, checkpoints })?;
+        self.executor.install(Assignment { order, state, prepared: None, ownership, checkpoints })?;
         Ok(())
     }
 }
 
-/// Returns a standalone pipeline's engine key, which uses its id as the group id.
+/// Returns a standalone pipeline's executor key, which uses its id as the group id.
 pub fn key(id: Uuid, deployed: &StandalonePipeline) -> PipelineKey {
     PipelineKey::new(id, &deployed.name, 0)
 }
@@ -239,7 +239,7 @@ fn order(id: Uuid, deployed: &StandalonePipeline, program: &CompiledProgram) -> 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::agent::fake_engine::FakeEngine;
+    use crate::agent::fake_executor::FakeExecutor;
     use rarog_api::seams::memory::MemoryDisk;
     use rarog_api::seams::real::{SystemClock, SystemEntropy};
 
@@ -251,9 +251,9 @@ mod tests {
     async fn deploy_has_no_effect_if_disk_write_fails() {
         let disk = Arc::new(MemoryDisk::new());
         let open = || {
-            let engine = Arc::new(FakeEngine::default());
+            let executor = Arc::new(FakeExecutor::default());
             Standalone::open(
-                engine,
+                executor,
                 disk.clone(),
                 Arc::new(SystemClock),
                 Arc::new(SystemEntropy),
@@ -268,7 +268,7 @@ mod tests {
         disk.fail_at(disk.writes());
         let refused = standalone.deploy("p", &program("S"));
         assert!(matches!(refused, Err(DeployError::Disk(_))), "{refused:?}");
-        assert!(standalone.all().is_empty() && standalone.engine.metrics().pipelines.is_empty());
+        assert!(standalone.all().is_empty() && standalone.executor.metrics().pipelines.is_empty());
         disk.crash(0);
         let id = standalone.deploy("p", &program("S")).expect("there is room again");
         let epoch = standalone.get(id).expect("it is there").epoch;

@@ -3,7 +3,7 @@
 //! Migrations do not use this: they transfer state automatically.
 
 use super::WorkerApi;
-use crate::agent::engine::Refused;
+use crate::agent::executor::Refused;
 use axum::Json;
 use axum::extract::State;
 use axum::http::StatusCode;
@@ -133,8 +133,8 @@ pub(super) async fn accept_gap(
     QueryParams(expected): QueryParams<PlacementEpoch>,
 ) -> Result<Json<GapAccepted>, ApiError> {
     let key = worker.find_modifiable(&id, expected.epoch)?;
-    let is_waiting = worker.engine.phase(&key).is_none();
-    let (true, Some(sources), Some(epoch)) = (is_waiting, worker.membership.sources(), expected.epoch) else {
+    let is_waiting = worker.executor.phase(&key).is_none();
+    let (true, Some(sources), Some(epoch)) = (is_waiting, worker.cluster_link.sources(), expected.epoch) else {
         return Err(ApiError::new(StatusCode::CONFLICT, "not_accepted", "the pipeline is not waiting for its state"));
     };
     sources.silent_holders.accept_gap(key, epoch);
@@ -146,7 +146,7 @@ pub(super) async fn test_holders(
     State(worker): State<Arc<WorkerApi>>,
     JsonBody((pipeline, known)): JsonBody<(PipelineKey, CheckpointSource)>,
 ) -> Json<bool> {
-    match worker.membership.sources() {
+    match worker.cluster_link.sources() {
         Some(sources) => Json(sources.reaches_holders(&pipeline, &known).await),
         None => Json(false),
     }

@@ -1,9 +1,9 @@
-//! Tests the worker API against a fake engine: response shapes, API keys, limits and invalid requests.
+//! Tests the worker API against a fake executor: response shapes, API keys, limits and invalid requests.
 
 use super::letters::{DeadLetterPage, Selection};
 use super::*;
-use crate::agent::engine::Refused;
-use crate::agent::fake_engine::FakeEngine;
+use crate::agent::executor::Refused;
+use crate::agent::fake_executor::FakeExecutor;
 use crate::compile::ConnectorRules;
 use axum::Router;
 use axum::body::Body;
@@ -22,9 +22,9 @@ use tower::ServiceExt;
 
 const PROGRAM: &str = "stream A = E\n    .where(x > 1)\n";
 
-struct FakeMembership(Vec<PlacedPipeline>);
+struct FakeLink(Vec<PlacedPipeline>);
 
-impl Membership for FakeMembership {
+impl ClusterLink for FakeLink {
     fn placed(&self) -> Vec<PlacedPipeline> {
         self.0.clone()
     }
@@ -50,10 +50,10 @@ impl OutputWatch for Recorded {
     }
 }
 
-/// An engine without running pipelines.
-struct IdleEngine;
+/// An executor without running pipelines.
+struct IdleExecutor;
 
-impl FlowObserver for IdleEngine {
+impl FlowObserver for IdleExecutor {
     fn flow(&self, _: &PipelineKey) -> Option<PipelineFlow> {
         None
     }
@@ -67,7 +67,7 @@ impl FlowObserver for IdleEngine {
     }
 }
 
-impl PipelineStates for IdleEngine {
+impl PipelineStates for IdleExecutor {
     fn export(&self, _: &PipelineKey, _: bool) -> Pending<'static, Result<CheckpointContent, Refused>> {
         Box::pin(std::future::ready(Ok(Arc::<[u8]>::from(*b"state").into())))
     }
@@ -162,17 +162,17 @@ fn worker_with_dead_letters(
 }
 
 fn api(letters: Arc<FakeDeadLetters>, disk: Arc<MemoryDisk>, keys: ApiKeys, per_second: u32) -> WorkerApi {
-    let engine = Arc::new(FakeEngine::default());
+    let executor = Arc::new(FakeExecutor::default());
     WorkerApi {
         name: "w".into(),
-        engine: engine.clone(),
+        executor: executor.clone(),
         outputs: Arc::new(recorded()),
-        observer: Arc::new(IdleEngine),
+        observer: Arc::new(IdleExecutor),
         dead_letters: letters,
-        states: Arc::new(IdleEngine),
+        states: Arc::new(IdleExecutor),
         transfers: Transfers::default(),
         standalone: Standalone::open(
-            engine,
+            executor,
             disk,
             Arc::new(SystemClock),
             Arc::new(SystemEntropy),
@@ -181,7 +181,7 @@ fn api(letters: Arc<FakeDeadLetters>, disk: Arc<MemoryDisk>, keys: ApiKeys, per_
             ConnectorRules::default(),
         )
         .expect("the folder can be read"),
-        membership: Arc::new(FakeMembership(vec![placed()])),
+        cluster_link: Arc::new(FakeLink(vec![placed()])),
         keys,
         rate: Arc::new(RateLimit::new(per_second)),
         origins: PageOrigins::default(),
@@ -336,8 +336,8 @@ fn id_resolves_to_running_incarnation_during_rescale() {
             phase: phase.clone(),
             ..placed()
         };
-        let membership = Arc::new(FakeMembership((0..).zip(&phases).map(incarnation).collect()));
-        let worker = WorkerApi { membership, ..api(Arc::default(), Arc::default(), ApiKeys::none(), 0) };
+        let cluster_link = Arc::new(FakeLink((0..).zip(&phases).map(incarnation).collect()));
+        let worker = WorkerApi { cluster_link, ..api(Arc::default(), Arc::default(), ApiKeys::none(), 0) };
         let found = worker.find(&placed().id.to_string()).expect("it is placed here");
         assert_eq!((found.key().incarnation, worker.current().len()), (expected, 1), "{phases:?}");
     }

@@ -1,7 +1,7 @@
 //! Tests of membership changes.
 
 use crate::raft::nodes::{Nodes, await_some};
-use rarog_control::raft::{MemberError, RaftConfig};
+use rarog_control::raft::{MembershipError, RaftConfig};
 use std::pin::pin;
 use std::task::{Context, Waker};
 use std::time::Duration;
@@ -61,5 +61,5 @@ fn last_member_cannot_be_removed() {
     nodes.start(1);
     nodes.put(1, "a");
     let refused = nodes.on(1, nodes.node(1).remove_member(1));
-    assert!(matches!(refused, Err(MemberError::Refused(_))));
+    assert!(matches!(refused, Err(MembershipError::Refused(_))));
 }

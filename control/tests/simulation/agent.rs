@@ -1,10 +1,10 @@
-//! A simulated worker: the real agent and checkpoint store, with a model engine.
+//! A simulated worker: the real agent and checkpoint store, with a model executor.
 
 use crate::simulation::broker::Broker;
 use crate::simulation::coordinator;
 use crate::simulation::copies_disk::CopiesDisk;
 use crate::simulation::defects::Defect;
-use crate::simulation::engine::ModelEngine;
+use crate::simulation::executor::ModelExecutor;
 use crate::simulation::net::Host;
 use axum::Router;
 use axum::body::to_bytes;
@@ -70,9 +70,9 @@ pub async fn run(
         capacity: Capacity { cpu_cores: 1, pipelines_running: 0, max_pipelines: 100 },
     };
     let copies = CopyStore::open(disk.clone())?;
-    let engine = Arc::new(ModelEngine::new(&name, broker, copies.clone(), seams.entropy.next_u64()));
+    let executor = Arc::new(ModelExecutor::new(&name, broker, copies.clone(), seams.entropy.next_u64()));
     let listener = seams.net.listen(&format!("0.0.0.0:{PORT}")).await?;
-    let agent = Agent::start(config, engine, seams, copies, objects)?;
+    let agent = Agent::start(config, executor, seams, copies, objects)?;
     let (_running, stop) = watch::channel(false);
     // These routes receive pipeline states and checkpoints.
     let router = with_disk_latency(disk, agent.routes().into_router());

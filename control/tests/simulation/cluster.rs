@@ -366,7 +366,7 @@ impl Cluster {
         if let Some(objects) = &self.objects {
             let names = objects.names();
             for (pipeline, id) in self.state().checkpoints.iter().map(|(pipeline, it)| (pipeline, it.id)) {
-                let PipelineKey { group, name, incarnation, replica } = pipeline;
+                let PipelineKey { group, name, incarnation, replica, .. } = pipeline;
                 let end = format!("/checkpoints/{group}/{incarnation}-{replica}-{name}/{}-{}", id.epoch, id.chunk);
                 missing.extend((!names.iter().any(|name| name.ends_with(&end))).then_some(end));
             }

@@ -1,6 +1,6 @@
 //! Defects that are planted on purpose, to show that the simulation finds them. `RAROG_DEFECT=NAME` plants one in this process.
 //!
-//! They are planted in the harness around the code under test: the engine, broker clients, disks and requests to
+//! They are planted in the harness around the code under test: the executor, broker clients, disks and requests to
 //! workers.
 
 use std::sync::OnceLock;

@@ -12,7 +12,7 @@ mod coordinator;
 mod copies_disk;
 mod defects;
 mod determinism;
-mod engine;
+mod executor;
 mod faults;
 mod members;
 pub mod net;

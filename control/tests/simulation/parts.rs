@@ -1,7 +1,7 @@
 //! The part that a model pipeline on several workers stores before each checkpoint. It repeats the pipeline's state.
 
 use crate::simulation::defects::Defect;
-use crate::simulation::engine::EngineShared;
+use crate::simulation::executor::ExecutorShared;
 use crate::simulation::pipeline_state::PipelineState;
 use parking_lot::Mutex;
 use rarog_copies::{CheckpointContent, CheckpointKeeper, CheckpointOutcome, CheckpointRole};
@@ -15,17 +15,17 @@ const RETRY_DELAY: Duration = Duration::from_millis(250);
 
 #[derive(Clone)]
 pub struct ModelParts {
-    engine: Arc<EngineShared>,
+    executor: Arc<ExecutorShared>,
     part: PipelineKey,
     /// The last two checkpoints of the placement, the older one first.
     committed: Arc<Mutex<[CheckpointId; 2]>>,
 }
 
 impl ModelParts {
-    pub fn new(engine: &Arc<EngineShared>, pipeline: &PipelineKey, epoch: EpochNumber) -> ModelParts {
+    pub fn new(executor: &Arc<ExecutorShared>, pipeline: &PipelineKey, epoch: EpochNumber) -> ModelParts {
         let part = pipeline.part(0);
-        engine.peers().checkpoints.begin_parts(&part, epoch);
-        ModelParts { engine: engine.clone(), part, committed: Arc::new(Mutex::new([CheckpointId::UNKNOWN; 2])) }
+        executor.peers().checkpoints.begin_parts(&part, epoch);
+        ModelParts { executor: executor.clone(), part, committed: Arc::new(Mutex::new([CheckpointId::UNKNOWN; 2])) }
     }
 
     /// Waits for the part of the checkpoint that a placement resumes from, and compares their states.
@@ -33,13 +33,13 @@ impl ModelParts {
         let CheckpointRole::Manifest { epoch, .. } = manifest.role else { return };
         let id = CheckpointId { epoch, chunk: state.chunk };
         let part = loop {
-            match self.engine.peers().checkpoints.read_part(self.part.clone(), id).await {
+            match self.executor.peers().checkpoints.read_part(self.part.clone(), id).await {
                 Ok(part) => break part,
                 Err(_) => sleep(RETRY_DELAY).await,
             }
         };
         if part.whole() != manifest.whole() {
-            self.engine.world.record_violation(format!("{} {id:?} differs from its manifest", self.part));
+            self.executor.world.record_violation(format!("{} {id:?} differs from its manifest", self.part));
         }
     }
 
@@ -50,9 +50,9 @@ impl ModelParts {
         part: CheckpointContent,
         manifest: CheckpointContent,
     ) -> CheckpointOutcome {
-        let keeper = &self.engine.peers().checkpoints;
+        let keeper = &self.executor.peers().checkpoints;
         let oldest_needed = if Defect::DeletesPartsEarly.is_planted() { id } else { self.committed.lock()[0] };
-        let role = CheckpointRole::Part { oldest_needed, workers: vec![self.engine.peers().worker.clone()] };
+        let role = CheckpointRole::Part { oldest_needed, workers: vec![self.executor.peers().worker.clone()] };
         let mut outcome = keeper.keep(&self.part, id, CheckpointContent { role, ..part }).await;
         if outcome == CheckpointOutcome::Committed {
             let role = CheckpointRole::Manifest { epoch: id.epoch, members: 1 };

@@ -5,20 +5,20 @@
 //!                          ^──────── cut ─────────────────────┤            │ outputs confirmed
 //!                                                             └── acknowledged <── checkpoint committed
 //! ```
-//! Invariants, as in the real engine: only the owner opens or uses a connection; a checkpoint is stored once all
+//! Invariants, as in the real executor: only the owner opens or uses a connection; a checkpoint is stored once all
 //! outputs that it covers are confirmed; input is acknowledged once a checkpoint that covers it is committed. A
 //! stateless pipeline acknowledges a message when its output is confirmed.
 
 use crate::simulation::broker::{BrokerLink, Delivery};
 use crate::simulation::defects::Defect;
-use crate::simulation::engine::EngineShared;
+use crate::simulation::executor::ExecutorShared;
 use crate::simulation::members;
 use crate::simulation::parts::ModelParts;
 use crate::simulation::pipeline_state::{Output, PipelineState, WINDOW};
 use crate::simulation::spilled::{self, RestoredRuns};
 use rarog_api::seams::Pending;
 use rarog_api::wire::OwnershipVerdict;
-use rarog_control::agent::engine::{Assignment, EngineEvent, ReleasedState, StopMode};
+use rarog_control::agent::executor::{Assignment, ExecutorEvent, ReleasedState, StopMode};
 use rarog_copies::{CheckpointContent, CheckpointCopy, CheckpointKeeper, CheckpointOutcome, CopyStore, Segment};
 use rarog_model::ids::{EpochNumber, PipelineKey};
 use rarog_model::state::{CheckpointId, Phase};
@@ -62,7 +62,7 @@ pub struct Placement {
 
 /// The placement's identity at the broker and the coordinators.
 struct Owner {
-    engine: Arc<EngineShared>,
+    executor: Arc<ExecutorShared>,
     assignment: Assignment,
     pipeline: PipelineKey,
     epoch: EpochNumber,
@@ -113,7 +113,7 @@ enum WorkEnd {
 
 impl Placement {
     pub fn new(
-        engine: Arc<EngineShared>,
+        executor: Arc<ExecutorShared>,
         assignment: Assignment,
         orders: mpsc::UnboundedReceiver<PlacementOrder>,
     ) -> Placement {
@@ -122,7 +122,7 @@ impl Placement {
         let keeps_state = assignment.order.plan.remembers_records();
         let keeper = assignment.checkpoints.clone().filter(|_| keeps_state);
         assert_eq!(keeper.is_some(), keeps_state, "coordinators commit checkpoints");
-        let old = engine.left(&pipeline).filter(|_| Defect::KeepsOldState.is_planted());
+        let old = executor.left(&pipeline).filter(|_| Defect::KeepsOldState.is_planted());
         let given = old.or(assignment.state.as_ref().map(CheckpointContent::whole)).filter(|_| keeps_state);
         let decode = |state: Vec<u8>| PipelineState::decode(&state).expect("it is a state");
         let state = given.map(decode).unwrap_or_default();
@@ -139,43 +139,43 @@ impl Placement {
         let spilled = assignment.state.as_ref().and_then(|state| state.spilled.clone());
         let restored = progress.remembers.then(|| RestoredRuns::new(spilled));
         let has_parts = keeps_state && assignment.order.parallelism.is_distributed();
-        let parts = has_parts.then(|| ModelParts::new(&engine, &pipeline, epoch));
-        let owner = Owner { engine, assignment, pipeline, epoch, keeper, restored, parts, has_begun: false };
+        let parts = has_parts.then(|| ModelParts::new(&executor, &pipeline, epoch));
+        let owner = Owner { executor, assignment, pipeline, epoch, keeper, restored, parts, has_begun: false };
         Placement { owner, orders, ending: None, progress }
     }
 
     /// Runs the placement until it stops.
     pub async fn run_to_completion(mut self) {
-        let Owner { engine, pipeline, epoch, .. } = &self.owner;
-        let engine = engine.clone();
+        let Owner { executor, pipeline, epoch, .. } = &self.owner;
+        let executor = executor.clone();
         let pipeline = pipeline.clone();
         let epoch = *epoch;
-        sleep(Duration::from_millis(1 + engine.rng.below(START_MS))).await;
+        sleep(Duration::from_millis(1 + executor.rng.below(START_MS))).await;
         let has_secondary = self.owner.assignment.order.parallelism.is_distributed();
         loop {
             tokio::select! {
                 biased;
                 () = self.run() => break,
-                () = members::until_lost(&engine, &pipeline, epoch), if has_secondary => {}
+                () = members::until_lost(&executor, &pipeline, epoch), if has_secondary => {}
             }
-            engine.note("loses a worker of", &pipeline, epoch);
+            executor.note("loses a worker of", &pipeline, epoch);
             sleep(RESTART).await;
             if !Defect::ResumesInPlace.is_planted() {
-                engine.set_phase(&pipeline, epoch, Phase::Restarting { reason: "it has lost a worker".into() });
+                executor.set_phase(&pipeline, epoch, Phase::Restarting { reason: "it has lost a worker".into() });
                 if self.ending.is_none() {
                     self.orders.recv().await;
                 }
                 break;
             }
-            self = Placement::new(engine.clone(), self.owner.assignment, self.orders);
+            self = Placement::new(executor.clone(), self.owner.assignment, self.orders);
         }
-        engine.note("stops", &pipeline, epoch);
-        engine.forget(&pipeline, epoch, self.progress.state.encode());
-        engine.emit(EngineEvent::Stopped { pipeline, epoch });
+        executor.note("stops", &pipeline, epoch);
+        executor.forget(&pipeline, epoch, self.progress.state.encode());
+        executor.emit(ExecutorEvent::Stopped { pipeline, epoch });
     }
 
     async fn run(&mut self) {
-        let engine = self.owner.engine.clone();
+        let executor = self.owner.executor.clone();
         let pipeline = self.owner.pipeline.clone();
         let epoch = self.owner.epoch;
         if let Some((parts, manifest)) = self.owner.parts.as_ref().zip(self.owner.assignment.state.as_ref()) {
@@ -184,14 +184,14 @@ impl Placement {
             self.progress.cut();
         }
         while let Some(link) = self.connect().await {
-            engine.note("runs", &pipeline, epoch);
+            executor.note("runs", &pipeline, epoch);
             link.begin(&self.progress.state);
             self.owner.has_begun = true;
-            engine.set_phase(&pipeline, epoch, Phase::Running);
+            executor.set_phase(&pipeline, epoch, Phase::Running);
             match self.work(&link).await {
                 WorkEnd::Disconnected if !matches!(self.ending, Some(PlacementOrder::Stop(_))) => {
-                    engine.note("is cut from", &pipeline, epoch);
-                    engine.set_phase(&pipeline, epoch, Phase::Degraded { reason: "it is cut off".into() });
+                    executor.note("is cut from", &pipeline, epoch);
+                    executor.set_phase(&pipeline, epoch, Phase::Degraded { reason: "it is cut off".into() });
                 }
                 WorkEnd::Done => {
                     self.report_released();
@@ -210,8 +210,8 @@ impl Placement {
                 order = self.orders.recv() => match order {
                     Some(PlacementOrder::Release) if self.ending.is_none() => {
                         let state = Err("it has no connection".into());
-                        let Owner { engine, pipeline, epoch, .. } = &self.owner;
-                        engine.emit(EngineEvent::Released { pipeline: pipeline.clone(), epoch: *epoch, state });
+                        let Owner { executor, pipeline, epoch, .. } = &self.owner;
+                        executor.emit(ExecutorEvent::Released { pipeline: pipeline.clone(), epoch: *epoch, state });
                     }
                     Some(PlacementOrder::Release) => {}
                     Some(PlacementOrder::Stop(_)) | None => return None,
@@ -262,9 +262,9 @@ impl Placement {
             Some(id) => ReleasedState::Committed(id),
             None => ReleasedState::Carried(Arc::from([])),
         };
-        let Owner { engine, pipeline, epoch, .. } = &self.owner;
-        engine.note("releases", pipeline, *epoch);
-        engine.emit(EngineEvent::Released { pipeline: pipeline.clone(), epoch: *epoch, state: Ok(state) });
+        let Owner { executor, pipeline, epoch, .. } = &self.owner;
+        executor.note("releases", pipeline, *epoch);
+        executor.emit(ExecutorEvent::Released { pipeline: pipeline.clone(), epoch: *epoch, state: Ok(state) });
     }
 }
 
@@ -274,17 +274,17 @@ impl Owner {
         if !is_known && !self.is_owner().await {
             return None;
         }
-        let worker = self.engine.worker.as_str();
-        let link = self.engine.broker.connect(&self.pipeline, worker, self.epoch, self.keeper.is_some()).await;
+        let worker = self.executor.worker.as_str();
+        let link = self.executor.broker.connect(&self.pipeline, worker, self.epoch, self.keeper.is_some()).await;
         (is_known || self.is_owner().await).then_some(link)
     }
 
     async fn is_owner(&self) -> bool {
         loop {
-            let before = self.engine.world.granted(&self.pipeline);
+            let before = self.executor.world.granted(&self.pipeline);
             match self.assignment.ownership.owner(&self.pipeline, self.epoch).await {
                 OwnershipVerdict::Owner => {
-                    self.engine.world.grant(&self.pipeline, self.epoch, before);
+                    self.executor.world.grant(&self.pipeline, self.epoch, before);
                     return true;
                 }
                 OwnershipVerdict::Superseded => return false,
@@ -316,7 +316,7 @@ impl Owner {
         };
         if Defect::CountsOneCopy.is_planted() {
             tokio::spawn(outcome);
-            return Box::pin(store_locally(self.engine.copies.clone(), self.pipeline.clone(), id, state.content(0)));
+            return Box::pin(store_locally(self.executor.copies.clone(), self.pipeline.clone(), id, state.content(0)));
         }
         outcome
     }

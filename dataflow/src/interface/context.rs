@@ -283,7 +283,7 @@ impl OperatorContext {
 
     /// An operator that every process runs on the same input reports only in the first.
     pub(crate) fn report_dead(&self, record: DeadRecord) {
-        if self.shared.layout.process == 0 || !crate::run::route::is_replicated(&self.node().op) {
+        if self.shared.layout.process == 0 || !crate::run::route::is_broadcast(&self.node().op) {
             self.shared.dead(record);
         }
     }

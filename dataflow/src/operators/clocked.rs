@@ -94,7 +94,7 @@ impl<O: Operator + ?Sized> ClockedOperator<O> {
 
     /// Moves the watermark back before merging in keys whose watermarks lie within `span`.
     pub fn step_back(&mut self, span: WatermarkSpan, context: &OperatorContext) {
-        // Every replica has all rows of a table.
+        // Every member has all rows of a table.
         if let Some(clock) = &mut self.clock
             && !matches!(context.node().op, Op::Table(_) | Op::Changes(_))
         {

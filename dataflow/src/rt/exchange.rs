@@ -95,17 +95,17 @@ pub fn address<'scope>(
     let sender = sender(&edge, port, shared);
     let numbering = context.numbering();
     match take {
-        _ if spread == Spread::Replicated || layout.peers() == 1 => {
+        _ if spread == Spread::Broadcast || layout.peers() == 1 => {
             enclose(edge, port, layout.first_peer(), true, shared)
         }
         InputRouting::InPlace => enclose(edge, port, layout.first_peer(), true, shared),
         InputRouting::Single => enclose(edge, port, 0, true, shared),
-        InputRouting::PerProcess | InputRouting::Replicated => flat_map(edge, "address", move |batch: Batch, give| {
+        InputRouting::PerProcess | InputRouting::Broadcast => flat_map(edge, "address", move |batch: Batch, give| {
             let numbered = numbering.as_ref().zip(batch.rows.as_ref());
             let places = numbered.map(|(order, rows)| Arc::new(numbering::sort_keys(order, port as usize, rows)));
             let own = SentRows { places: places.clone(), ..SentRows::of(batch.rows) };
             let of_others = match take {
-                InputRouting::Replicated => wire::pack_rows(&batch.chunk, &own),
+                InputRouting::Broadcast => wire::pack_rows(&batch.chunk, &own),
                 _ => wire::pack_rows(&batch.chunk, &SentRows { places, ..SentRows::default() }),
             };
             give(sender.seal(layout.first_peer(), &batch.chunk, own));

@@ -6,7 +6,7 @@
 use super::links::SocketLink;
 use super::run::{ProcessLinks, run_wide};
 use super::source::{Intake, PullResult};
-use super::worker::{PipelineJob, RunOutcome};
+use super::thread::{PipelineJob, RunOutcome};
 use crate::batch::{Chunk, RecordCause, RecordCauses, phase};
 use crate::decode::{DeadRecord, RecordRemark};
 use crate::rt::StartPoint;

@@ -1,4 +1,4 @@
-//! Runs operators as a timely dataflow. Apart from the workers inside views, only this module uses timely.
+//! Runs operators as a timely dataflow. Apart from the timely workers inside views, only this module uses timely.
 //!
 //! ```text
 //! intake ─► source ─► Input ─► operators … ─► collector ─► the host's sink
@@ -31,10 +31,10 @@ pub mod source;
 mod start;
 #[cfg(test)]
 pub(crate) mod tests;
+mod thread;
 mod tick;
 mod unread;
 pub mod wire;
-mod worker;
 
 pub use links::{Link, SocketLink};
 pub use loopback::run_on_loopback;
@@ -45,5 +45,5 @@ pub use replicas::{ReplicaStates, join_watermarks};
 pub use run::{ProcessLinks, run, run_wide};
 pub use source::{Intake, PullResult};
 pub use start::StartPoint;
+pub use thread::{DataflowThread, PipelineJob, RunHandle, RunOutcome};
 pub use unread::explain_unread;
-pub use worker::{PipelineJob, RunHandle, RunOutcome, WorkerThread};

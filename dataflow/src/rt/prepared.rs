@@ -1,5 +1,5 @@
 //! Operators that are built and restored on any thread before their pipeline starts, so that deserializing a large
-//! state does not block other pipelines on the same worker thread.
+//! state does not block other pipelines on the same dataflow thread.
 //!
 //! Invariant: the operators reflect exactly one snapshot. A later snapshot is applied completely, or they become
 //! unusable.

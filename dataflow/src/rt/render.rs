@@ -11,8 +11,8 @@ use super::readers::Readers;
 use super::rules::RuleSet;
 use super::runner::OperatorRunner;
 use super::source::{self, SourceBatch};
+use super::thread::PipelineJob;
 use super::tick::Tick;
-use super::worker::PipelineJob;
 use crate::batch::Batch;
 use crate::interface::filter_index::{IndexedPort, SharedIndex};
 use crate::interface::{Operator, OperatorContext};
@@ -108,7 +108,7 @@ impl<'scope> GraphBuilder<'scope, '_> {
         Ok((edge, spread))
     }
 
-    /// Returns the inputs of a node. A replicated input contributes only its first copy, unless the node reads the
+    /// Returns the inputs of a node. A broadcast input contributes only its first copy, unless the node reads the
     /// local one.
     fn inputs(&self, id: NodeId) -> Result<Vec<RenderedNode<'scope>>, String> {
         let node = &self.shared.plan.nodes[id as usize];
@@ -119,7 +119,7 @@ impl<'scope> GraphBuilder<'scope, '_> {
         let input = |(port, input): (usize, &NodeId)| {
             let rendered = self.rendered[*input as usize].clone();
             let (edge, spread) = rendered.ok_or(format!("node {id} of the plan reads one that comes after it"))?;
-            if spread != Spread::Replicated || route::input_routing(node, &[], layout).reads_copy(&node.op, port) {
+            if spread != Spread::Broadcast || route::input_routing(node, &[], layout).reads_copy(&node.op, port) {
                 return Ok((edge, spread));
             }
             let is_first = layout.process == 0;
@@ -144,7 +144,7 @@ impl<'scope> GraphBuilder<'scope, '_> {
         let mut spread = route::spread(routing, spreads);
         while let Some(next) = self.readers.next(plan, last) {
             let routing = route::input_routing(&plan.nodes[next as usize], &[spread], layout);
-            if routing != InputRouting::InPlace && layout.peers() > 1 || spread == Spread::Replicated {
+            if routing != InputRouting::InPlace && layout.peers() > 1 || spread == Spread::Broadcast {
                 break;
             }
             runners.push(self.runner(next, routing)?);
@@ -193,7 +193,7 @@ impl<'scope> GraphBuilder<'scope, '_> {
         let waits = matches!(node.op, Op::Enrich(_));
         let is_exchanged = routing != InputRouting::InPlace && layout.peers() > 1;
         // After an exchange, each reader has other rows.
-        if !is_exchanged && !spreads.contains(&Spread::Replicated) && self.shared.env.tracer.is_none() {
+        if !is_exchanged && !spreads.contains(&Spread::Broadcast) && self.shared.env.tracer.is_none() {
             for (port, condition) in operators::port_conditions(&self.shared.plan, id) {
                 let index = self.indexes.entry(node.inputs[port]).or_default().clone();
                 chain.add_indexed_port(IndexedPort::new(index, port, condition));
@@ -235,7 +235,7 @@ impl<'scope> GraphBuilder<'scope, '_> {
         let plan = &self.shared.plan;
         let mut rules = self.readers.rules(plan, id);
         rules.retain(|rule| !rule.iter().any(|node| gathered.contains(node)));
-        if rules.len() < MIN_RULES || *spread == Spread::Replicated || self.shared.env.tracer.is_some() {
+        if rules.len() < MIN_RULES || *spread == Spread::Broadcast || self.shared.env.tracer.is_some() {
             return Ok(Vec::new());
         }
         let chain = |nodes: &[NodeId]| Ok(self.chain(nodes[0], InputRouting::InPlace, &[*spread])?.0.without_slices());

@@ -3,19 +3,19 @@
 use super::links::Link;
 use super::network;
 use super::render::render;
+use super::thread::{DataflowThread, PipelineJob, RunOutcome, new_worker};
 use super::tick::Tick;
-use super::worker::{PipelineJob, RunOutcome, WorkerThread, new_worker};
 use crate::run::{PeerLayout, RunError};
 use rarog_plan::plan::{NodeId, PLAN_VERSION};
 use std::sync::Arc;
 use timely::communication::initialize_from;
 
-/// Runs a pipeline on `workers` threads. Returns once the intake has ended, the host has received all results, and
+/// Runs a pipeline on `threads` threads. Returns once the intake has ended, the host has received all results, and
 /// every peer has released its state.
-pub fn run(job: PipelineJob, workers: usize) -> Result<(), RunError> {
-    match workers {
-        0 | 1 => WorkerThread::start("rarog-worker")?.install(job)?.wait(),
-        _ => run_wide(job, workers, ProcessLinks::default(), &RunOutcome::default()),
+pub fn run(job: PipelineJob, threads: usize) -> Result<(), RunError> {
+    match threads {
+        0 | 1 => DataflowThread::start("dataflow")?.install(job)?.wait(),
+        _ => run_wide(job, threads, ProcessLinks::default(), &RunOutcome::default()),
     }
 }
 
@@ -48,7 +48,7 @@ pub fn run_wide(job: PipelineJob, threads: usize, processes: ProcessLinks, end: 
         // Outside of the guard, because a worker that is dropped by a panic makes the network threads panic too.
         let mut worker = new_worker(allocator);
         of_peers.guard(
-            || "a worker thread".into(),
+            || "a dataflow thread".into(),
             || {
                 let built = worker.dataflow::<Tick, _, _>(|scope| render(scope, &of_peers, &job, &processes.gathered));
                 built.unwrap_or_else(|reason| of_peers.fail(reason));
@@ -65,7 +65,7 @@ pub fn run_wide(job: PipelineJob, threads: usize, processes: ProcessLinks, end: 
         }
     };
     for joined in initialize_from(allocators, Box::new(()), peer).map_err(RunError::Threads)?.join() {
-        joined.unwrap_or_else(|reason| shared.fail(format!("a worker thread ended: {reason}")));
+        joined.unwrap_or_else(|reason| shared.fail(format!("a dataflow thread ended: {reason}")));
     }
     network.finish();
     shared.ended()

@@ -11,7 +11,7 @@ use crate::operators::{ClockedOperator, SplitKeyCheck};
 use crate::order::numbering::{ArrivalKey, RowNumbering};
 use crate::order::slice::{Cut, SliceQueue, SpillError};
 use crate::run::layout::outlives_input;
-use crate::run::route::is_replicated;
+use crate::run::route::is_broadcast;
 use crate::state::snapshot::SnapshotWriter;
 use crate::state::spill::BinOverflow;
 use rarog_plan::plan::Op;
@@ -286,7 +286,7 @@ impl RunningOperator {
 
 /// Returns whether the first process has the same state.
 fn is_copy(context: &OperatorContext) -> bool {
-    context.shared.layout.process > 0 && is_replicated(&context.node().op)
+    context.shared.layout.process > 0 && is_broadcast(&context.node().op)
 }
 
 /// Serializes an operator's state before a chunk, if a recording or a segment of the retained input begins there.

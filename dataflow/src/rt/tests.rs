@@ -242,16 +242,16 @@ fn expected(readings: &[Reading], out_of_order: i64) -> (Vec<String>, u64) {
 }
 
 #[test]
-fn results_are_independent_of_chunking_and_workers() {
+fn results_are_independent_of_chunking_and_threads() {
     let readings = readings();
     for out_of_order in [0, 3 * SECOND] {
         let (lines, late) = expected(&readings, out_of_order);
         assert!(late > 5 && lines.len() > 50);
-        for workers in [1, 2, 4] {
+        for threads in [1, 2, 4] {
             for size in [1, 7, 64, 256, 4096] {
                 let (job, kept) = job(plan(out_of_order), Chunks::of(&readings, size));
-                run(job, workers).unwrap();
-                let case = format!("{workers} workers, chunks of {size}, {out_of_order} ns out of order");
+                run(job, threads).unwrap();
+                let case = format!("{threads} threads, chunks of {size}, {out_of_order} ns out of order");
                 assert_eq!(*kept.lines.lock(), lines, "{case}");
                 assert_eq!(kept.dead.lock().get("late"), Some(&late), "{case}");
             }
@@ -271,7 +271,7 @@ fn poisoned(seq: u64) -> DecodedChunk {
 #[test]
 fn pipeline_failures_are_isolated() {
     std::panic::set_hook(Box::new(|_| {}));
-    let thread = WorkerThread::start("test").unwrap();
+    let thread = DataflowThread::start("test").unwrap();
     let readings = readings();
     let (lines, _) = expected(&readings, 0);
     let mut neighbours = Vec::new();
@@ -297,7 +297,7 @@ fn pipeline_failures_are_isolated() {
 
 #[test]
 fn install_and_drop_while_others_run() {
-    let thread = WorkerThread::start("test").unwrap();
+    let thread = DataflowThread::start("test").unwrap();
     let readings = readings();
     let (lines, _) = expected(&readings, 0);
     let last = readings.len();
@@ -362,7 +362,7 @@ fn operator_rows_are_counted_and_observed() {
     let readings = readings();
     let above = readings.iter().filter(|(_, _, value)| *value > 10).count() as u64;
     let (lines, _) = expected(&readings, 0);
-    for workers in [1, 2] {
+    for threads in [1, 2] {
         let (job, _) = job(plan(0), Chunks::of(&readings, 64));
         let env = job.env.clone();
         let all = Arc::new(CountingObserver { limit: u64::MAX, ..CountingObserver::default() });
@@ -370,12 +370,12 @@ fn operator_rows_are_counted_and_observed() {
         env.gauges.watch(all.clone());
         env.gauges.watch(some.clone());
         assert!(env.gauges.read().iter().all(|passed| *passed == OperatorCounts::default()));
-        run(job, workers).unwrap();
+        run(job, threads).unwrap();
         let passed = env.gauges.read();
         let flow: Vec<(u64, u64)> = passed.iter().map(|it| (it.taken, it.given)).collect();
         let total = readings.len() as u64;
         let results = lines.len() as u64;
-        assert_eq!(flow, [(total, total), (total, above), (above, results), (results, results)], "{workers} workers");
+        assert_eq!(flow, [(total, total), (total, above), (above, results), (results, results)], "{threads} threads");
         assert!(passed.iter().all(|it| it.chunks > 0 && it.busy_ns > 0), "{passed:?}");
         let weighed: Vec<bool> = passed.iter().map(|it| it.state_bytes > Some(0)).collect();
         assert_eq!(weighed, [false, false, true, false], "only the window has state, and its size was requested");

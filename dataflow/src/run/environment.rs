@@ -1,6 +1,6 @@
 //! What a host gives a run, and reads while it runs.
 
-use super::route::is_replicated;
+use super::route::is_broadcast;
 use super::{CounterSample, Counters, EmissionPace, StreamCounts};
 use crate::observe::alarms::AlarmUpdates;
 use crate::observe::gauge::{Gauges, OperatorCounts};
@@ -69,7 +69,7 @@ impl RunEnvironment {
     /// Returns the current values of a process other than the first.
     pub fn sample(&self, plan: &Plan) -> CounterSample {
         let mut operators = self.gauges.counts();
-        for (counts, _) in operators.iter_mut().zip(&plan.nodes).filter(|(_, node)| is_replicated(&node.op)) {
+        for (counts, _) in operators.iter_mut().zip(&plan.nodes).filter(|(_, node)| is_broadcast(&node.op)) {
             *counts = OperatorCounts { busy_ns: counts.busy_ns, ..OperatorCounts::default() };
         }
         CounterSample { totals: self.counters.totals().map(|total| total.load(Ordering::Relaxed)).collect(), operators }

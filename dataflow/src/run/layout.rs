@@ -71,12 +71,12 @@ impl PeerLayout {
                 // Every peer keeps the clocks of all keys.
                 InputRouting::Keyed => plan.key_clock(*node).is_some() || self.is_local(peer(bin, self.peers())),
                 InputRouting::PerProcess => peer(bin, self.processes) == self.process,
-                InputRouting::Replicated => true,
+                InputRouting::Broadcast => true,
                 InputRouting::InPlace | InputRouting::Single => self.process == 0,
             };
             let bins = state.bins.iter().filter(|(bin, _)| is_own(**bin)).map(|(bin, bytes)| (*bin, bytes.clone()));
             // A copy takes no snapshots, so it must not track changes for the next one.
-            let since = state.since.filter(|_| take != InputRouting::Replicated || self.process == 0);
+            let since = state.since.filter(|_| take != InputRouting::Broadcast || self.process == 0);
             let common = state.common.clone();
             let accumulators = state.accumulators.clone();
             let spilled = if (0..=u8::MAX).any(is_own) { state.spilled.clone() } else { Default::default() };

@@ -18,7 +18,7 @@ pub enum Spread {
     /// Partitioned across the first peers of all processes.
     PerProcess,
     /// Copied to the first peer of every process.
-    Replicated,
+    Broadcast,
 }
 
 impl Spread {
@@ -27,7 +27,7 @@ impl Spread {
         match self {
             Spread::All => layout.peers(),
             Spread::PerProcess => layout.processes,
-            Spread::Local | Spread::One | Spread::Replicated => 1,
+            Spread::Local | Spread::One | Spread::Broadcast => 1,
         }
     }
 
@@ -37,7 +37,7 @@ impl Spread {
             Spread::Local => 0,
             Spread::All => layout.threads,
             Spread::One => usize::from(layout.process == 0),
-            Spread::PerProcess | Spread::Replicated => 1,
+            Spread::PerProcess | Spread::Broadcast => 1,
         }
     }
 }
@@ -54,7 +54,7 @@ pub enum InputRouting {
     /// Rows go to the first peer of their current process.
     PerProcess,
     /// Everything at the first peer of every process.
-    Replicated,
+    Broadcast,
 }
 
 impl InputRouting {
@@ -63,7 +63,7 @@ impl InputRouting {
         match self {
             InputRouting::InPlace | InputRouting::Keyed => 1,
             InputRouting::Single => layout.peers(),
-            InputRouting::PerProcess | InputRouting::Replicated => layout.threads,
+            InputRouting::PerProcess | InputRouting::Broadcast => layout.threads,
         }
     }
 
@@ -81,18 +81,18 @@ impl InputRouting {
         match self {
             InputRouting::Keyed => (peer, layout.peers()),
             InputRouting::PerProcess => (layout.process, layout.processes),
-            InputRouting::InPlace | InputRouting::Single | InputRouting::Replicated => (0, 1),
+            InputRouting::InPlace | InputRouting::Single | InputRouting::Broadcast => (0, 1),
         }
     }
 
-    /// Returns whether an input port reads the local copy of a replicated node.
+    /// Returns whether an input port reads the local copy of a broadcast node.
     pub fn reads_copy(self, op: &Op, port: usize) -> bool {
-        self == InputRouting::Replicated || matches!((op, port), (Op::Lookup(_), 1))
+        self == InputRouting::Broadcast || matches!((op, port), (Op::Lookup(_), 1))
     }
 }
 
 /// Returns whether every process runs an operator on all of its input.
-pub fn is_replicated(op: &Op) -> bool {
+pub fn is_broadcast(op: &Op) -> bool {
     matches!(op, Op::Table(_) | Op::View(_) | Op::Changes(_))
 }
 
@@ -101,7 +101,7 @@ pub fn input_routing(node: &Node, inputs: &[Spread], layout: PeerLayout) -> Inpu
     let is_split = |spread: &Spread| matches!(spread, Spread::All | Spread::PerProcess);
     let is_distributed = layout.processes > 1;
     match node.op.properties().distribution {
-        _ if is_distributed && is_replicated(&node.op) => InputRouting::Replicated,
+        _ if is_distributed && is_broadcast(&node.op) => InputRouting::Broadcast,
         _ if is_distributed && matches!(node.op, Op::Lookup(_) | Op::Enrich(_)) => InputRouting::PerProcess,
         Distribution::ByKey(_) => InputRouting::Keyed,
         Distribution::Single => InputRouting::Single,
@@ -134,7 +134,7 @@ pub fn spread(routing: InputRouting, inputs: &[Spread]) -> Spread {
         InputRouting::Keyed => Spread::All,
         InputRouting::Single => Spread::One,
         InputRouting::PerProcess => Spread::PerProcess,
-        InputRouting::Replicated => Spread::Replicated,
+        InputRouting::Broadcast => Spread::Broadcast,
     }
 }
 

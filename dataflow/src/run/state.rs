@@ -299,6 +299,6 @@ pub enum RunError {
     #[error("{1}")]
     Disconnected(usize, String),
     /// Threads could not be started.
-    #[error("cannot start the worker threads: {0}")]
+    #[error("cannot start the dataflow threads: {0}")]
     Threads(String),
 }

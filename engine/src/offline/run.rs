@@ -8,7 +8,7 @@ use crate::why::Question;
 use crate::why::file::{FileReplay, TRACE_BYTES, open_inputs};
 use crate::{Error, Output, Program, Stats};
 use rarog_connectors::text::LineFormat;
-use rarog_dataflow::rt::{PipelineJob, WorkerThread};
+use rarog_dataflow::rt::{DataflowThread, PipelineJob};
 use rarog_lang::explanation::{Explanation, WhyQuery};
 use rarog_lang::plan::Plan;
 use rarog_runtime::reader::text_format;
@@ -40,7 +40,7 @@ impl OfflineRun {
         let env = Arc::new(env);
         let intake = replay.clone();
         let job = PipelineJob { plan: plan.clone(), host, env: env.clone(), intake, clock_mode, start };
-        let thread = WorkerThread::start("rarog-run").map_err(Error::failed)?;
+        let thread = DataflowThread::start("rarog-run").map_err(Error::failed)?;
         thread.install(job).map_err(Error::failed)?.wait().map_err(Error::failed)?;
         replay.failure().map_or(Ok(()), |failure| Err(Error::argument(failure)))?;
 

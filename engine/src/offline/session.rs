@@ -77,7 +77,7 @@ impl OfflineSession {
         let cancel = self.cancel.clone();
         let mut from = ReplayStart { reporter, tables, keeps_time: true, cancel, ..ReplayStart::default() };
         let events = MergedInputs { memory, ..MergedInputs::default() };
-        self.session.call(|input, worker| {
+        self.session.call(|input, thread| {
             from.position.time = input.times.carried;
             let replay = Replay::merged(&events, self.program.plan(), None, from).map_err(Error::argument)?;
             let mut has_effect = false;
@@ -90,14 +90,14 @@ impl OfflineSession {
                     input.pass(decoded.chunk.clocks.times()).map_err(Error::failed)?;
                 }
                 has_effect = true;
-                worker.submit(decoded)?;
+                thread.submit(decoded)?;
             }
             match replay.failure() {
                 Some(failure) if has_effect => Err(Error::failed(failure)),
                 Some(failure) => Err(Error::argument(failure)),
                 None => {
                     input.times.carried = replay.last_time();
-                    worker.output.messages.extend(notes.take());
+                    thread.output.messages.extend(notes.take());
                     Ok(())
                 }
             }

@@ -8,7 +8,7 @@ use rarog_dataflow::clock::ClockMode;
 use rarog_dataflow::decode::DeadRecord;
 use rarog_dataflow::encode::ResultEncoder;
 use rarog_dataflow::observe::trace::{RowId, Tracer};
-use rarog_dataflow::rt::{Intake, PipelineJob, PullResult, StartPoint, WorkerThread, outputs_in_order};
+use rarog_dataflow::rt::{DataflowThread, Intake, PipelineJob, PullResult, StartPoint, outputs_in_order};
 use rarog_dataflow::run::{CompletedChunk, Host, OutputRows, RunEnvironment};
 use rarog_dataflow::table::enrichment::EnrichRequest;
 use rarog_lang::explanation::Explanation;
@@ -108,7 +108,7 @@ impl TracedReplay {
         let env = self.env.clone();
         let intake = EndableIntake(intake, self.clone());
         let job = PipelineJob { plan, host: self.clone(), env, intake: Arc::new(intake), clock_mode, start };
-        let thread = WorkerThread::start("rarog-why").map_err(|error| error.to_string())?;
+        let thread = DataflowThread::start("rarog-why").map_err(|error| error.to_string())?;
         let running = thread.install(job).map_err(|error| error.to_string())?;
         if timeout.is_some_and(|timeout| !running.end().wait_for(timeout)) {
             running.drop_now();

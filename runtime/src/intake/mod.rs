@@ -2,7 +2,7 @@
 //!
 //! Each chunk needs a ticket from the sequencer, which computes its time from what the intake reports about its sources.
 //!
-//! While the workers are busy, messages accumulate in the inbox, and the next chunk takes them all. The intake lingers
+//! While the dataflow is busy, messages accumulate in the inbox, and the next chunk takes them all. The intake lingers
 //! for more only at a high rate. It pauses while a sink's queue of unconfirmed outputs is full.
 //!
 //! Invariants: chunks are numbered without gaps, and each is registered with [`DeliveryProgress`] before it is yielded.
@@ -429,7 +429,7 @@ impl LiveIntake {
         self.parts.wakers.wake();
     }
 
-    /// Wakes the workers if an empty chunk is due, and returns the time until the next one, if any.
+    /// Wakes the dataflow if an empty chunk is due, and returns the time until the next one, if any.
     pub fn next_tick(&self) -> Option<Duration> {
         let of_shelvings = self.end_shelvings();
         let due = {

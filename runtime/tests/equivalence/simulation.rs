@@ -17,7 +17,7 @@ use rarog_dataflow::observe::alarms::AlarmCommand;
 use rarog_lang::plan::Plan;
 use rarog_runtime::checkpoint::SharedContent;
 use rarog_runtime::recording::RecordingOptions;
-use rarog_runtime::run::threads::WorkerPool;
+use rarog_runtime::run::threads::ThreadPool;
 use rarog_runtime::support::clock::{Clock, VirtualClock};
 use rarog_testkit::Random;
 use std::pin::pin;
@@ -49,7 +49,7 @@ pub struct Simulation {
     pub parts: Arc<KeptParts>,
     placement: Option<Placement>,
     /// The pool waits for its pipelines on drop, so it must be dropped after the placement.
-    pub pool: WorkerPool,
+    pub pool: ThreadPool,
     recording: Option<Recording>,
     layout: Layout,
     pub now: i64,
@@ -109,7 +109,7 @@ impl Simulation {
             segments: Arc::default(),
             parts: Arc::default(),
             placement: None,
-            pool: WorkerPool::new(),
+            pool: ThreadPool::new(),
             recording: None,
             layout: case.layout,
             now: 0,

@@ -8,7 +8,7 @@ use super::tap::{Caused, CausedHook, Tap};
 use parking_lot::Mutex;
 use rarog_api::seams::Pending;
 use rarog_api::types::UNDELIVERABLE;
-use rarog_control::agent::engine::{InjectedRecord, Refused};
+use rarog_control::agent::executor::{InjectedRecord, Refused};
 use rarog_control::worker::Letter;
 use rarog_control::worker::letters::is_retried;
 use rarog_dataflow::decode::DeadRecord;

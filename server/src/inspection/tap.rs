@@ -9,7 +9,7 @@ use parking_lot::{Mutex, MutexGuard};
 use rarog_api::seams::Clock;
 use rarog_api::seams::real::SystemClock;
 use rarog_api::types::{Moment, RefusedEvent};
-use rarog_control::agent::engine::InjectedRecord;
+use rarog_control::agent::executor::InjectedRecord;
 use rarog_control::worker::LatestResults;
 use rarog_dataflow::decode::DeadRecord;
 use rarog_dataflow::encode::ResultEncoder;

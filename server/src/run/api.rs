@@ -6,7 +6,7 @@ use rarog_api::auth::ApiKeys;
 use rarog_api::error::ApiError;
 use rarog_api::seams::Pending;
 use rarog_api::types::{PipelineStatus, ServerKind};
-use rarog_control::agent::engine::{Engine, Refused};
+use rarog_control::agent::executor::{Executor, Refused};
 use rarog_control::overview::{Observation, ObservedPipeline, OverviewSource};
 use rarog_control::worker::letters::{DeadLetterAccess, DeadLetterPage, Letter, Selection};
 use rarog_control::worker::{FlowObserver, LocalPipelines, OutputLogs, RunPrograms, phase_status};
@@ -54,7 +54,7 @@ impl RunApi {
                 (PipelineStatus::Failed, Some(without_url_secrets(reason)))
             }
             Some(Ok(())) => (PipelineStatus::Ended, None),
-            None => phase_status(self.run.engine.phase(key).as_ref()),
+            None => phase_status(self.run.executor.phase(key).as_ref()),
         };
         ObservedPipeline {
             id: key.group,
@@ -101,11 +101,11 @@ impl LocalPipelines for RunApi {
     }
 
     fn outputs(&self) -> &dyn OutputLogs {
-        &self.run.engine
+        &self.run.executor
     }
 
     fn observer(&self) -> &dyn FlowObserver {
-        &self.run.engine
+        &self.run.executor
     }
 
     fn dead_letters(&self) -> &dyn DeadLetterAccess {
@@ -131,6 +131,6 @@ impl DeadLetterAccess for RunApi {
     }
 
     fn replay(&self, key: &PipelineKey, letters: Vec<Letter>) -> Pending<'static, Result<u64, Refused>> {
-        self.run.engine.replay(key, letters)
+        self.run.executor.replay(key, letters)
     }
 }

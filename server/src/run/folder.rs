@@ -10,7 +10,7 @@
 
 use super::pipelines::NamedPlan;
 use super::replay_socket;
-use crate::engine::dead_letters::DeadLetterFolder;
+use crate::executor::dead_letters::DeadLetterFolder;
 use rarog_api::types::{LetterList, ReplayRequest, Replayed, Selection};
 use rarog_connectors::client_identity::ClientIdentity;
 use rarog_connectors::file::{create_folder, private_file};

@@ -1,6 +1,6 @@
 //! Stops the pipeline with the largest state before a run exhausts its memory.
 
-use crate::engine::memory::{MEASURE_THRESHOLD, MemoryLimit, MemoryUse};
+use crate::executor::memory::{MEASURE_THRESHOLD, MemoryLimit, MemoryUse};
 use rarog_dataflow::run::RunEnvironment;
 use rarog_dataflow::state::spill::SpillPool;
 use rarog_lang::plan::Plan;

@@ -2,7 +2,7 @@
 
 use super::listener::{RunListener, RunServer};
 use super::pipelines::LiveRun;
-use crate::engine::SupervisedPipeline;
+use crate::executor::SupervisedPipeline;
 use crate::inspection::pipeline_metrics;
 use axum::extract::State;
 use axum::http::StatusCode;

@@ -1,7 +1,7 @@
 //! Starts the pipelines of a run, and waits for their end.
 
 use super::folder::{RunFolder, RunStorage};
-use crate::engine::{LiveEngine, LocalOrder, SupervisedPipeline};
+use crate::executor::{LiveExecutor, LocalOrder, SupervisedPipeline};
 use rarog_api::seams::Clock;
 use rarog_api::seams::real::SystemClock;
 use rarog_api::types::Moment;
@@ -53,14 +53,14 @@ pub(super) struct RunPipeline {
 
 /// The pipelines of a run. Each one's id is its one-based position.
 pub struct LiveRun {
-    // Dropped first, because the engine waits for its pipelines.
+    // Dropped first, because the executor waits for its pipelines.
     pub(super) pipelines: Vec<RunPipeline>,
-    pub(super) engine: LiveEngine,
+    pub(super) executor: LiveExecutor,
 }
 
 impl Default for LiveRun {
     fn default() -> LiveRun {
-        LiveRun { pipelines: Vec::new(), engine: LiveEngine::of_run() }
+        LiveRun { pipelines: Vec::new(), executor: LiveExecutor::of_run() }
     }
 }
 
@@ -80,7 +80,7 @@ impl LiveRun {
             run.pipelines.push(RunPipeline { program, supervised, began, folder, result: OnceLock::new() });
         }
         if settings.is_inspected {
-            run.engine.start_monitor();
+            run.executor.start_monitor();
         }
         let weak: Vec<_> = run.pipelines().map(|pipeline| Arc::downgrade(pipeline.live())).collect();
         let stop_waiting = move || {
@@ -105,7 +105,7 @@ impl LiveRun {
             None => context.dead.clone().with_log(DeadLetterLog::Everything),
         };
         let options = PipelineOptions { checkpoints, ..settings.options.clone() };
-        let supervised = self.engine.start_local(LocalOrder {
+        let supervised = self.executor.start_local(LocalOrder {
             key: PipelineKey::new(id, &program.name, 0),
             plan: &program.plan,
             context: &RunContext { dead, ..context.clone() },

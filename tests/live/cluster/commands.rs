@@ -4,7 +4,7 @@ use crate::live::cluster::TIMEOUT;
 use crate::live::cluster::scene::{name, running, under_load};
 use rarog_testkit::Process;
 use rarog_testkit::broker::tls_file;
-use rarog_testkit::cluster::{Cluster, Layout, Member};
+use rarog_testkit::cluster::{Cluster, Layout, ServerProcess};
 use rarog_testkit::rest::Rest;
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -49,7 +49,7 @@ pub fn wait_until_unhealthy(cluster: &Cluster, worker: usize) {
 /// Waits until `rarog status` names every server that is down.
 #[track_caller]
 pub fn wait_for_outages(cluster: &Cluster) {
-    let is_down = |member: &Member| !member.is_up();
+    let is_down = |member: &ServerProcess| !member.is_up();
     if cluster.coordinators.iter().all(is_down) {
         wait_for_status(cluster, 1, "no coordinator is connected");
         return;

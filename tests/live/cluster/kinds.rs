@@ -6,7 +6,7 @@
 use crate::live::cluster::TIMEOUT;
 use crate::live::cluster::commands::wait_until_well;
 use crate::live::cluster::state_faults::StateFault;
-use crate::live::cluster::upgrade::{MEMBERS, start_release, upgrade_member};
+use crate::live::cluster::upgrade::{SERVERS, start_release, upgrade_server};
 use rarog_testkit::cluster::{Cluster, Layout, wait_until};
 use rarog_testkit::publisher::StopLoadOnDrop;
 use rarog_testkit::random::{fault_choices, setting};
@@ -249,8 +249,8 @@ fn rolling_upgrade_keeps_spilled_state() {
 fn survive_upgrade(kinds: &[(&str, &str)], worker_options: &[&str]) {
     // The earlier release is built without optimization.
     Comparison::start_with(kinds, worker_options, start_release).run_with_faults(DEFAULT_RATE / 4.0, |cluster| {
-        for index in 0..MEMBERS {
-            upgrade_member(cluster, index);
+        for index in 0..SERVERS {
+            upgrade_server(cluster, index);
             for (kind, _) in kinds {
                 cluster.wait_placed(0, kind, "", TIMEOUT);
             }

@@ -4,7 +4,7 @@ use super::TIMEOUT;
 use super::backups::workers;
 use super::commands::{rarog, try_rarog, wait_for_status};
 use super::health::deploy;
-use rarog_testkit::cluster::{Cluster, Member, wait_until_with};
+use rarog_testkit::cluster::{Cluster, ServerProcess, wait_until_with};
 use serde_json::{Value, json};
 
 const COUNTS: &str = r#"stream S = E.from(mqtt_1, topic: "in").partition_by(k).aggregate(n: count()).emit(n)"#;
@@ -68,7 +68,7 @@ fn misconfigured_worker_is_left_out() {
     let port = third.port;
     let data = third.data.clone();
     let arguments = third.arguments.clone();
-    let mut without = Member::start(cluster.directory(), "without", port, data, arguments);
+    let mut without = ServerProcess::start(cluster.directory(), "without", port, data, arguments);
     let status = wait_for_status(&cluster, 1, "worker-3 cannot run its part");
     assert!(status.contains("RAROG_SECRET_TOPIC") && !status.contains("has failed"), "{status}");
     wait_for_loads(&cluster, &[1, 1, 0]);

@@ -1,7 +1,7 @@
 //! Routine operations under traffic, for long enough to show leaks.
 
 use super::commands::try_rarog;
-use rarog_testkit::cluster::{Cluster, Layout, Member, wait_until_with};
+use rarog_testkit::cluster::{Cluster, Layout, ServerProcess, wait_until_with};
 use rarog_testkit::log_servers::LogServer;
 use rarog_testkit::postgres::Postgres;
 use rarog_testkit::random::{first_seed, setting};
@@ -51,7 +51,7 @@ fn disk_bytes(path: &Path) -> u64 {
     entries.flatten().map(|entry| disk_bytes(&entry.path())).sum()
 }
 
-fn usage(member: &Member) -> Usage {
+fn usage(member: &ServerProcess) -> Usage {
     let status = std::fs::read_to_string(format!("/proc/{}/status", member.pid())).unwrap();
     let raft_log = disk_bytes(&member.data.join("raft.log"));
     assert!(raft_log < MAX_RAFT_LOG_BYTES, "{}: the Raft log has {raft_log} bytes", member.name);
@@ -74,7 +74,7 @@ struct Soak {
 }
 
 impl Soak {
-    fn member(&mut self, index: usize) -> &mut Member {
+    fn member(&mut self, index: usize) -> &mut ServerProcess {
         self.cluster.coordinators.iter_mut().chain(&mut self.cluster.workers).nth(index).unwrap()
     }
 

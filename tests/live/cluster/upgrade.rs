@@ -1,10 +1,10 @@
 //! Rolling upgrades from the previous release, whose binary `RAROG_RELEASE` names.
 
 use crate::live::cluster::TIMEOUT;
-use crate::live::cluster::backups::{Counting, KEYS};
-use crate::live::cluster::commands::rarog;
+use crate::live::cluster::backups::{COUNTS, Counting, KEYS};
+use crate::live::cluster::commands::{rarog, wait_until_well};
 use rarog_testkit::Publisher;
-use rarog_testkit::cluster::{Cluster, Layout, Member, wait_until};
+use rarog_testkit::cluster::{Cluster, Layout, wait_until};
 use rarog_testkit::rest::Rest;
 use serde_json::{Value, json};
 use std::path::PathBuf;
@@ -15,35 +15,24 @@ use std::time::Duration;
 const COORDINATORS: usize = 3;
 
 /// The coordinators, then three workers.
-pub const MEMBERS: usize = 6;
-
-fn members(cluster: &mut Cluster) -> impl Iterator<Item = &mut Member> {
-    cluster.coordinators.iter_mut().chain(&mut cluster.workers)
-}
+pub const SERVERS: usize = 6;
 
 /// Starts a cluster of the earlier release.
 pub fn start_release(layout: &Layout) -> Cluster {
     let release = PathBuf::from(std::env::var_os("RAROG_RELEASE").expect("RAROG_RELEASE names the binary"));
     let mut cluster = Cluster::start(layout);
-    for member in members(&mut cluster) {
-        member.kill();
-    }
-    for member in members(&mut cluster) {
-        member.wipe();
-        member.program = Some(release.clone());
-        member.launch();
-    }
+    cluster.start_over_with(&release);
     let (health, _) = wait_until("the earlier release is up", TIMEOUT, || cluster.health(0));
     assert_ne!(health["version"].as_str().expect("it has a version"), env!("CARGO_PKG_VERSION"));
     cluster
 }
 
-/// Restarts a member with the current version, and waits until the cluster is complete.
-pub fn upgrade_member(cluster: &mut Cluster, index: usize) {
-    let member = members(cluster).nth(index).expect("there is such a member");
-    member.stop();
-    member.program = None;
-    member.launch();
+/// Restarts a server with the current version, and waits until the cluster is complete.
+pub fn upgrade_server(cluster: &mut Cluster, index: usize) {
+    let server = cluster.servers().nth(index).expect("there is such a server");
+    server.stop();
+    server.program = None;
+    server.launch();
     wait_until("all coordinators are up", TIMEOUT, || (0..3).try_for_each(|of| cluster.health(of).map(drop)));
     cluster.wait_for_workers(cluster.wait_for_leader(TIMEOUT), 3, TIMEOUT);
 }
@@ -69,8 +58,8 @@ fn rolling_upgrade_keeps_counts_exact() {
         rounds
     });
     let mut has_upgraded = false;
-    for index in 0..MEMBERS {
-        upgrade_member(&mut fixture.cluster, index);
+    for index in 0..SERVERS {
+        upgrade_server(&mut fixture.cluster, index);
         // The pipeline moves between all pairs of versions, except back to the earlier one.
         for (number, worker) in ["worker-1", "worker-2", "worker-3"].into_iter().enumerate() {
             let is_upgraded = |number| COORDINATORS + number <= index;
@@ -104,4 +93,31 @@ fn rolling_upgrade_keeps_counts_exact() {
     let output = |seen: Value| json!({"k": seen["k"], "n": seen["n"]});
     assert_eq!(fixture.observer.seen().iter().map(|seen| output(seen.json())).collect::<Vec<_>>(), expected);
     assert!(rarog(&fixture.cluster, &["audit"]).contains("/pause"));
+}
+
+#[needs(Mosquitto)]
+#[test]
+#[ignore = "needs an earlier release: ./test --long upgrade"]
+fn rolling_upgrade_keeps_the_counts_of_keyed_replicas() {
+    let layout = Layout { know_all: true, ..Layout::raft(3, &[0, 1, 2]) }.long_ping_deadline();
+    let mut fixture = Counting::on(start_release(&layout));
+    let pipeline = json!({"name": "counts", "source": COUNTS, "replicas": 3, "partition_key": "k"});
+    let group = json!({"name": "g", "pipelines": [pipeline]});
+    let response = fixture.cluster.coordinator(0).put("/api/v1/cluster/pipeline-groups/g", &group).expect("it is up");
+    assert_eq!(response.status, 200, "{response}");
+    wait_until("three replicas run", TIMEOUT, || {
+        let topology = fixture.cluster.coordinator(0).get("/api/v1/cluster/topology").ok()?.json();
+        let replicas = topology["groups"][0]["pipelines"].as_array()?;
+        (replicas.len() == 3 && replicas.iter().all(|replica| replica["status"] == "running")).then_some(())
+    });
+    assert_eq!(fixture.round(), [1; KEYS]);
+    for index in 0..COORDINATORS {
+        upgrade_server(&mut fixture.cluster, index);
+        assert_eq!(fixture.round(), [2 + index as u64; KEYS]);
+    }
+    for index in COORDINATORS..SERVERS {
+        upgrade_server(&mut fixture.cluster, index);
+        assert_eq!(fixture.round(), [2 + index as u64; KEYS]);
+    }
+    wait_until_well(&fixture.cluster);
 }

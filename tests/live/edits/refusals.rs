@@ -3,7 +3,7 @@
 use super::TIMEOUT;
 use super::group::Group;
 use crate::live::cluster::commands::{rarog, try_rarog};
-use rarog_testkit::cluster::{Member, wait_until};
+use rarog_testkit::cluster::{ServerProcess, wait_until};
 use rarog_testkit::ports::free_port;
 use rarog_testkit::rest::Rest;
 use rarog_testkit::{Process, Scratch};
@@ -82,7 +82,7 @@ fn standalone_worker_keeps_confirmed_events_through_edits_and_a_crash() {
     let folder = Scratch::new("standalone");
     let port = free_port();
     let words = ["worker", "--port", &port.to_string(), "--state-dir", &folder.path("state")].map(String::from);
-    let mut worker = Member::start(&folder, "worker", port, folder.join("state"), words.into());
+    let mut worker = ServerProcess::start(&folder, "worker", port, folder.join("state"), words.into());
     let rest = Rest::at(port);
     wait_until("the worker", TIMEOUT, || rest.get("/health").ok());
     let deploy = |source: &str, options: &[&str]| {

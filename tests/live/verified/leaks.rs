@@ -3,7 +3,7 @@
 use super::TIMEOUT;
 use crate::live::directory::{Directory, wait_for_data};
 use rarog_testkit::Scratch;
-use rarog_testkit::cluster::{Member, wait_until};
+use rarog_testkit::cluster::{ServerProcess, wait_until};
 use rarog_testkit::ports::free_port;
 use rarog_testkit::rest::Rest;
 use rarog_testkit::web::Web;
@@ -36,7 +36,7 @@ fn programs_cannot_touch_the_keys_and_state_of_their_worker() {
     let key = folder.file("key", "made-up\n");
     std::os::unix::fs::symlink(&key, folder.join("link")).unwrap();
     let words = ["worker", "--port", &port.to_string(), "--state-dir", &folder.path("state"), "--api-key-file", &key];
-    let _worker = Member::start(&folder, "worker", port, folder.join("state"), words.map(String::from).into());
+    let _worker = ServerProcess::start(&folder, "worker", port, folder.join("state"), words.map(String::from).into());
     let rest = Rest { key: Some("made-up".into()), ..Rest::at(port) };
     wait_until("the worker", TIMEOUT, || rest.get("/health").ok());
     let deploy = |file: &str, stream: &str| {

@@ -69,7 +69,8 @@ fn idle_worker_does_not_join_another_cluster_at_a_former_address() {
     let data = cluster.directory().join("stranger");
     let words =
         ["coordinator", "--port", &port.to_string(), "--raft-data-dir", &data.to_string_lossy()].map(String::from);
-    let _stranger = rarog_testkit::cluster::Member::start(cluster.directory(), "stranger", port, data, words.into());
+    let _stranger =
+        rarog_testkit::cluster::ServerProcess::start(cluster.directory(), "stranger", port, data, words.into());
     let workers_at = |coordinator| {
         let response = cluster.coordinator(coordinator).get("/api/v1/cluster/workers").ok()?;
         response.json()["workers"].as_array().map(Vec::len)

@@ -1,10 +1,10 @@
 //! The on-disk store of checkpoint copies, for this worker's pipelines and those of other workers.
 //!
 //! ```text
-//!   GROUP-NAME@INCARNATION#REPLICA-EPOCH-CHUNK.checkpoint    a checkpoint, the two newest of each pipeline
+//!   GROUP-NAME@INCARNATION#NUMBER-EPOCH-CHUNK.checkpoint    a checkpoint, the two newest of each pipeline
 //!                                                            or a part, until a later one releases it
 //!   HASH.segment                                             a block that checkpoints share
-//!   GROUP-NAME@INCARNATION#REPLICA.epoch                     placements before this one are refused
+//!   GROUP-NAME@INCARNATION#NUMBER.epoch                     placements before this one are refused
 //! ```
 //! Invariants: a copy that was reported as stored is durable. Once a placement has looked up the newest checkpoint, no
 //! checkpoint of an older placement is reported as stored, even if its write was already in progress.

@@ -1,9 +1,9 @@
 //! Object names, relative to the cluster's prefix.
 //!
 //! ```text
-//!   fences/GROUP/INCARNATION-REPLICA-NAME/EPOCH                 placements before this one are refused
-//!   checkpoints/GROUP/INCARNATION-REPLICA-NAME/EPOCH-CHUNK
-//!   segments/GROUP/INCARNATION-REPLICA-NAME/HASH-EPOCH-NUMBER   a block that the pipeline's checkpoints share
+//!   fences/GROUP/INCARNATION-NUMBER-NAME/EPOCH                 placements before this one are refused
+//!   checkpoints/GROUP/INCARNATION-NUMBER-NAME/EPOCH-CHUNK
+//!   segments/GROUP/INCARNATION-NUMBER-NAME/HASH-EPOCH-NUMBER   a block that the pipeline's checkpoints share
 //! ```
 
 use crate::segment::SegmentId;
@@ -27,8 +27,8 @@ pub struct SegmentUpload {
 }
 
 /// Returns a pipeline's folder for one kind of object.
-pub fn folder_of(kind: &str, PipelineKey { group, name, incarnation, replica }: &PipelineKey) -> String {
-    format!("{kind}/{group}/{incarnation}-{replica}-{name}")
+pub fn folder_of(kind: &str, key: &PipelineKey) -> String {
+    format!("{kind}/{}/{}-{}-{}", key.group, key.incarnation, key.number(), key.name)
 }
 
 /// The name of a fence.
@@ -54,10 +54,10 @@ pub fn owner(object: &str) -> Option<(PipelineKey, &str)> {
     let own = parts.next()?;
     let mut parts = pipeline.splitn(3, '-');
     let incarnation = parts.next()?.parse().ok()?;
-    let replica = parts.next()?.parse().ok()?;
+    let number = parts.next()?.parse().ok()?;
     let group = group.parse().ok()?;
     let name = parts.next()?.into();
-    Some((PipelineKey { group, name, incarnation, replica }, own))
+    Some((PipelineKey::numbered(group, name, incarnation, number), own))
 }
 
 /// Parses the ID from a checkpoint's object name.

@@ -77,7 +77,7 @@ pub(super) fn deploy(
     for (name, newest) in newest {
         let incarnation = state.groups.get(&id).and_then(|group| group.incarnation_of(&name));
         if let Some(incarnation) = incarnation.filter(|incarnation| *incarnation > newest.0) {
-            take_over(state, now_ms, PipelineKey { group: id, name, incarnation, replica: 0 }, newest);
+            take_over(state, now_ms, PipelineKey { group: id, name, incarnation, replica: 0, member: None }, newest);
         }
     }
     place_first(state, now_ms, id, secondaries);
@@ -163,7 +163,7 @@ fn change(state: &mut ClusterState, now_ms: u64, id: Uuid, deployment: &Deployme
     let Deployment { spec, facts, rescaled, .. } = deployment;
     let reverts_rescale = |new: &PipelineSpec| {
         let incarnation = state.groups.get(&id)?.incarnation_of(&new.name)?;
-        let newest = PipelineKey { group: id, name: new.name.clone(), incarnation, replica: 0 };
+        let newest = PipelineKey { group: id, name: new.name.clone(), incarnation, replica: 0, member: None };
         let Rescaling { before, partition_key } = pending_rescaling(state, &newest)?;
         let is_alike = state.replicas(&first(&newest, *before)).len() == usize::from(new.replicas)
             && (new.replicas == 1 || *partition_key == new.partition_key);
@@ -220,7 +220,7 @@ fn change(state: &mut ClusterState, now_ms: u64, id: Uuid, deployment: &Deployme
 }
 
 fn replicas(group: Uuid, spec: &PipelineSpec, incarnation: u64) -> NewReplicas {
-    let key = |replica| PipelineKey { group, name: spec.name.clone(), incarnation, replica };
+    let key = |replica| PipelineKey { group, name: spec.name.clone(), incarnation, replica, member: None };
     (0..spec.replicas).map(|replica| (key(replica), spec.replicas)).collect()
 }
 

@@ -19,7 +19,7 @@ pub(super) fn merge_replicas(
 ) -> Result<CommandOutcome, CommandRefusal> {
     let group = state.groups.get(&id).ok_or(CommandRefusal::UnknownGroup(id))?;
     let incarnation = group.incarnation_of(name).unwrap_or_default();
-    let newest = PipelineKey { group: id, name: name.clone(), incarnation, replica: 0 };
+    let newest = PipelineKey { group: id, name: name.clone(), incarnation, replica: 0, member: None };
     if !state.awaits_merge(&newest) {
         return Ok(CommandOutcome::Unchanged);
     }

@@ -1,4 +1,4 @@
-//! Measures the cost of taking over many pipelines at once, with the full agent, a real disk and a fake engine.
+//! Measures the cost of taking over many pipelines at once, with the full agent, a real disk and a fake executor.
 //!
 //! `TMPDIR` selects the disk. The byte counts cover the whole process, so run this test alone.
 

@@ -52,7 +52,7 @@ struct DlqQuery {
     /// Former replicas, which are queried only on workers that store their dead letters.
     removed: Vec<ReplicaId>,
     /// Whether it has or may have had several replicas.
-    is_replicated: bool,
+    is_broadcast: bool,
     headers: HeaderMap,
 }
 
@@ -74,7 +74,7 @@ impl DlqQuery {
         let first = first.ok_or_else(|| ApiError::no_pipeline(&label))?;
         let mut named: Vec<ReplicaId> = replicas.iter().map(|(key, pipeline)| (key.replica, pipeline.id)).collect();
         let mut removed = state.removed_replicas(&first.0);
-        let is_replicated = named.len() + removed.len() > 1;
+        let is_broadcast = named.len() + removed.len() > 1;
         if let Some(number) = number {
             named.append(&mut removed);
             named.retain(|(replica, _)| number.parse() == Ok(*replica));
@@ -82,7 +82,7 @@ impl DlqQuery {
         if named.is_empty() {
             return Err(ApiError::no_pipeline(&label));
         }
-        Ok(DlqQuery { rest, state, first, named, removed, is_replicated, headers })
+        Ok(DlqQuery { rest, state, first, named, removed, is_broadcast, headers })
     }
 
     async fn call<T: DeserializeOwned>(
@@ -225,7 +225,7 @@ pub(super) async fn list(
             (total, last_id) = (total + list.total, last_id.max(list.last_id.unwrap_or_default()));
             for dead_letter in &mut list.entries {
                 (dead_letter.worker_id, dead_letter.replica) =
-                    (Some(worker_id.clone()), query.is_replicated.then_some(replica));
+                    (Some(worker_id.clone()), query.is_broadcast.then_some(replica));
             }
             lists.push(list);
         }

@@ -3,7 +3,7 @@
 use super::audit::AuditDetail;
 use super::{RestContext, RestState, json_response};
 use crate::coordinator::limits::{WRITE_TIMEOUT, check_address};
-use crate::raft::MemberError;
+use crate::raft::MembershipError;
 use axum::extract::State;
 use axum::http::header::{AUTHORIZATION, CONTENT_TYPE};
 use axum::http::{HeaderMap, Method, StatusCode};
@@ -21,12 +21,12 @@ use tokio::time::{Instant, sleep};
 const FORWARD_TIMEOUT: Duration = Duration::from_secs(30);
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
-impl From<MemberError> for ApiError {
-    fn from(error: MemberError) -> ApiError {
+impl From<MembershipError> for ApiError {
+    fn from(error: MembershipError) -> ApiError {
         let (status, code) = match error {
-            MemberError::NoLeader => (StatusCode::SERVICE_UNAVAILABLE, "no_leader"),
-            MemberError::OutcomeUnknown(_) => (StatusCode::SERVICE_UNAVAILABLE, "outcome_unknown"),
-            MemberError::Refused(_) => (StatusCode::CONFLICT, "conflict"),
+            MembershipError::NoLeader => (StatusCode::SERVICE_UNAVAILABLE, "no_leader"),
+            MembershipError::OutcomeUnknown(_) => (StatusCode::SERVICE_UNAVAILABLE, "outcome_unknown"),
+            MembershipError::Refused(_) => (StatusCode::CONFLICT, "conflict"),
         };
         ApiError::new(status, code, error.to_string())
     }
@@ -74,7 +74,7 @@ pub(super) async fn remove(
     headers: HeaderMap,
 ) -> Result<Response, ApiError> {
     if rest.consensus.read(WRITE_TIMEOUT).await.is_none() {
-        return Err(MemberError::NoLeader.into());
+        return Err(MembershipError::NoLeader.into());
     }
     let raft = rest.consensus.raft_metrics();
     let Some(member) = raft.membership.iter().find(|member| id.parse() == Ok(member.node)) else {
@@ -122,6 +122,6 @@ async fn forward_removal(
             }
             Ok(response)
         }
-        Err(error) => Err(MemberError::OutcomeUnknown(error.to_string()).into()),
+        Err(error) => Err(MembershipError::OutcomeUnknown(error.to_string()).into()),
     })
 }

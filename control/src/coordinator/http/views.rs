@@ -147,7 +147,13 @@ pub fn label(key: &PipelineKey, pipeline: &PipelineState) -> String {
 pub fn newest(group: &PipelineGroup) -> impl Iterator<Item = (&PipelineKey, &PipelineState)> {
     let id = group.pipelines.keys().next().map(|key| key.group).unwrap_or_default();
     group.spec.pipelines.iter().flat_map(move |spec| {
-        let key = |incarnation, replica| PipelineKey { group: id, name: spec.name.clone(), incarnation, replica };
+        let key = |incarnation, replica| PipelineKey {
+            group: id,
+            name: spec.name.clone(),
+            incarnation,
+            replica,
+            member: None,
+        };
         let last = group.pipelines.range(key(0, 0)..=key(u64::MAX, u16::MAX)).next_back();
         let incarnation = last.map_or(0, |(key, _)| key.incarnation);
         group.pipelines.range(key(incarnation, 0)..=key(incarnation, u16::MAX))

@@ -236,9 +236,8 @@ mod tests {
     fn oversized_line_does_not_shift_blocks() {
         let long = "x".repeat(3 << 20);
         let text = format!("BATCH 9\n{long}\nA {{ }}\nBATCH 1\nB {{ }}\n");
-        let order = Arc::new(
-            BatchOrder::of(&mut file(&text)).expect("the read succeeds").expect("the file is out of order"),
-        );
+        let order =
+            Arc::new(BatchOrder::of(&mut file(&text)).expect("the read succeeds").expect("the file is out of order"));
         let mut read = String::new();
         OrderedText::new(file(&text), order, 0).read_to_string(&mut read).expect("the read succeeds");
         assert!(read == format!("BATCH 1\nB {{ }}\nBATCH 9\n{long}\nA {{ }}\n"));
@@ -248,9 +247,8 @@ mod tests {
     fn sorts_blocks_and_maps_positions() {
         let text = "\u{feff}BATCH 7\nA { }\n  BATCH 0\nB { }\nC { }\nBATCH 7;\nD { }\nBATCH 3\nE { }";
         let expected = "\u{feff}  BATCH 0\nB { }\nC { }\nBATCH 3\nE { }\nBATCH 7\nA { }\nBATCH 7;\nD { }\n";
-        let order = Arc::new(
-            BatchOrder::of(&mut file(text)).expect("the read succeeds").expect("the file is out of order"),
-        );
+        let order =
+            Arc::new(BatchOrder::of(&mut file(text)).expect("the read succeeds").expect("the file is out of order"));
         let read = |at: u64| {
             let mut read = Vec::new();
             let mut buffer = [0; 7];

@@ -153,7 +153,7 @@ pub struct Trace {
     records: u64,
     clock: Option<i64>,
     /// Distinguishes the runs of operators with per-key clocks.
-    engines: u64,
+    detectors: u64,
     bytes: usize,
 }
 
@@ -273,10 +273,10 @@ impl Tracer {
         }
     }
 
-    pub(crate) fn next_engine(&self) -> u64 {
+    pub(crate) fn next_detector(&self) -> u64 {
         let mut trace = self.trace();
-        trace.engines += 1;
-        trace.engines
+        trace.detectors += 1;
+        trace.detectors
     }
 
     pub(crate) fn run_events(&self, at: TracePoint, events: Vec<RunEvent>) {

@@ -2,7 +2,7 @@
 //!
 //! A match can be emitted long after its last event, so each capture that comes too soon is marked in the run.
 
-use super::engine::{IncomingRecord, SequenceEngine};
+use super::detector::{IncomingRecord, SequenceDetector};
 use super::saved::SavedSequence;
 use crate::clock::{Outages, SavedClock, SavedWatermark};
 use crate::interface::OperatorContext;
@@ -25,7 +25,7 @@ pub fn without_history(dropped: &SavedWatermark) -> OperatorState {
 /// By alternative, the time of the latest event that matched one of its leading `not` steps.
 pub type LatestAbsences = Vec<Option<i64>>;
 
-impl SequenceEngine {
+impl SequenceDetector {
     /// Remembers the record for the alternatives whose leading `not` it matches.
     pub(super) fn note_absences(&mut self, incoming: &IncomingRecord) {
         let alternatives = &incoming.automaton.alternatives;

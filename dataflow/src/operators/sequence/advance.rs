@@ -5,7 +5,7 @@ use super::assignments::AndCapture;
 use super::automaton::{Automaton, AutomatonState, Candidate, StepMatcher};
 use super::bound::number;
 use super::buffer::NONE;
-use super::engine::{IncomingRecord, MatchEnd, SequenceEngine, arrival_of};
+use super::detector::{IncomingRecord, MatchEnd, SequenceDetector, arrival_of};
 use super::forecast::AdvancedRun;
 use super::index::{SCANNED_RUNS, index_hash};
 use super::predicate::{FloatTest, has_value, is_monotone};
@@ -16,7 +16,7 @@ use rarog_plan::plan::{Expr, Note, StepSwitch};
 use rarog_plan::value::text::to_text;
 use std::sync::Arc;
 
-impl SequenceEngine {
+impl SequenceDetector {
     /// Finds the runs of a partition that a record may advance or end, in order of creation.
     pub(super) fn find_affected_runs(&mut self, partition: u32, incoming: &IncomingRecord) {
         self.touched.clear();

@@ -6,11 +6,11 @@
 //!                                                    L2: failed                a = L1   or   b = L1, a = L2: complete
 //! ```
 //! Invariant: assignments are ordered by preference, which gives earlier records to earlier members. The first is in the
-//! run's own slots, so the rest of the engine sees an ordinary run. The others are swapped in to be tested.
+//! run's own slots, so the rest of the detector sees an ordinary run. The others are swapped in to be tested.
 
 use super::automaton::{Automaton, AutomatonState, Candidate, StepMatcher};
 use super::buffer::{CaptureChain, NONE};
-use super::engine::{IncomingRecord, SequenceEngine};
+use super::detector::{IncomingRecord, SequenceDetector};
 use super::predicate::slots_of;
 use super::saved::{SavedCapture, SavedSlot};
 use super::store::RunStore;
@@ -129,7 +129,7 @@ impl RunStore {
     }
 }
 
-impl SequenceEngine {
+impl SequenceDetector {
     /// Evaluates `test` with another assignment in the run.
     fn with_assignment<T>(&mut self, run: u32, other: &mut Assignment, test: impl FnOnce(&mut Self) -> T) -> T {
         self.store.swap_assignment(run, other);
@@ -154,7 +154,8 @@ impl SequenceEngine {
         if !guards.iter().any(|guard| incoming.passes(&incoming.automaton.matchers[*guard])) {
             return;
         }
-        let is_cancelled = |engine: &mut Self| guards.iter().any(|guard| engine.accepts(*guard, Some(run), incoming));
+        let is_cancelled =
+            |detector: &mut Self| guards.iter().any(|guard| detector.accepts(*guard, Some(run), incoming));
         let mut kept = Vec::new();
         for mut other in self.store.runs.take_assignments(run) {
             if self.with_assignment(run, &mut other, is_cancelled) {
@@ -308,13 +309,13 @@ pub struct SavedAssignment {
     pub excluded_prefixes: Vec<bool>,
 }
 
-pub fn saved(engine: &SequenceEngine, partition: u32) -> Vec<SavedAssignment> {
-    let RunStore { runs, buffer, .. } = &engine.store;
+pub fn saved(detector: &SequenceDetector, partition: u32) -> Vec<SavedAssignment> {
+    let RunStore { runs, buffer, .. } = &detector.store;
     let Some(assignments) = runs.assignments(partition) else { return Vec::new() };
     let mut saved = Vec::new();
     for (index, run) in (0..).zip(runs.of_partition(partition)) {
         // An `.until` can close the AND, which then never completes.
-        if engine.automaton.states[runs.get(run).state as usize].ambiguous().is_none() {
+        if detector.automaton.states[runs.get(run).state as usize].ambiguous().is_none() {
             continue;
         }
         for Assignment { filled, last, chains, prefixes } in assignments.get(&run).into_iter().flatten() {
@@ -331,9 +332,9 @@ pub fn saved(engine: &SequenceEngine, partition: u32) -> Vec<SavedAssignment> {
 
 impl SavedAssignment {
     /// Adds it to a restored run. In a repeated group, it shares the records of the earlier iterations.
-    pub fn restore(self, engine: &mut SequenceEngine, run: u32, slots: &[SavedSlot]) -> Result<(), SnapshotError> {
-        let automaton = engine.automaton.clone();
-        let own = engine.store.runs.get(run).clone();
+    pub fn restore(self, detector: &mut SequenceDetector, run: u32, slots: &[SavedSlot]) -> Result<(), SnapshotError> {
+        let automaton = detector.automaton.clone();
+        let own = detector.store.runs.get(run).clone();
         let and = automaton.states[own.state as usize].ambiguous().ok_or(SnapshotError::Damaged)?;
         let matchers = &automaton.ambiguous[and].matchers;
         if matchers.len() != self.records.len() || own.filled == 0 {
@@ -343,23 +344,23 @@ impl SavedAssignment {
         let mut assignment = Assignment { filled: 0, last: self.last, chains: Vec::new(), prefixes };
         for (member, (matcher, record)) in matchers.iter().zip(self.records).enumerate() {
             let slot = automaton.matchers[*matcher].into.slot;
-            let mut chain = engine.store.runs.chains(run)[slot];
+            let mut chain = detector.store.runs.chains(run)[slot];
             if own.filled & 1 << member != 0 {
                 let last =
-                    if chain.first == chain.last { NONE } else { engine.store.buffer.previous(slot, chain.last) };
+                    if chain.first == chain.last { NONE } else { detector.store.buffer.previous(slot, chain.last) };
                 chain = if last == NONE { CaptureChain::EMPTY } else { CaptureChain { last, ..chain } };
             }
-            engine.store.buffer.share(slot, chain);
+            detector.store.buffer.share(slot, chain);
             if let Some(record) = record {
-                chain = record.restore(engine, slot, chain, &slots[slot]);
-                engine.store.runs.partition_mut(own.partition).captured += 1;
+                chain = record.restore(detector, slot, chain, &slots[slot]);
+                detector.store.runs.partition_mut(own.partition).captured += 1;
                 assignment.filled |= 1 << member;
             }
             assignment.chains.push((slot, chain));
         }
-        let mut others = engine.store.runs.take_assignments(run);
+        let mut others = detector.store.runs.take_assignments(run);
         others.push(assignment);
-        engine.store.runs.set_assignments(run, others);
+        detector.store.runs.set_assignments(run, others);
         Ok(())
     }
 }

@@ -3,7 +3,7 @@
 //! Invariant: the model learns each outcome one horizon after its forecast, however soon it was known. Otherwise recent data would
 //! have more quick successes than slow failures.
 
-use super::engine::{IncomingRecord, SequenceEngine, arrival_of};
+use super::detector::{IncomingRecord, SequenceDetector, arrival_of};
 use super::matches::MatchPosition;
 use super::outcome_tree::{Estimate, OutcomeTree, TIMES};
 use crate::interface::OperatorContext;
@@ -145,7 +145,7 @@ impl Forecaster {
     }
 }
 
-impl SequenceEngine {
+impl SequenceDetector {
     /// Called after the runs have taken a record.
     pub(super) fn forecast(&mut self, incoming: &IncomingRecord, context: &OperatorContext) {
         let Some(mut of) = self.forecaster.take() else { return };

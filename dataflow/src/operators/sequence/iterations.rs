@@ -4,9 +4,9 @@
 //! to the iteration.
 
 use super::buffer::{CaptureChain, NONE};
-use super::engine::{IncomingRecord, SequenceEngine};
+use super::detector::{IncomingRecord, SequenceDetector};
 
-impl SequenceEngine {
+impl SequenceDetector {
     /// Marks the record as the start of a group iteration.
     pub(super) fn begin_iteration(&mut self, run: u32, group: usize, incoming: &IncomingRecord) {
         let slot = self.automaton.slots + group;
@@ -56,8 +56,8 @@ impl SequenceEngine {
             return false;
         }
         let (mut chains, mut last) = self.before_iteration(run, group);
-        let mut swap = |engine: &mut SequenceEngine| {
-            let runs = &mut engine.store.runs;
+        let mut swap = |detector: &mut SequenceDetector| {
+            let runs = &mut detector.store.runs;
             for (slot, chain) in chains.iter_mut().enumerate() {
                 std::mem::swap(runs.chain_mut(run, slot), chain);
             }

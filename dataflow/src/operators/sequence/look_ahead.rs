@@ -3,7 +3,7 @@
 //! With many keys, nearly every record causes dependent cache misses on its partition, runs and captures. A block of
 //! records is prefetched one level at a time, so that the misses overlap.
 
-use super::engine::SequenceEngine;
+use super::detector::SequenceDetector;
 use super::record_queue::{EventBatch, QueuedRecord};
 use crate::state::key::prefetch_texts;
 use rarog_columns::cpu::prefetch_shared;
@@ -24,11 +24,11 @@ pub struct LookAhead {
 
 impl LookAhead {
     /// Prefetches for the first block of `entries`, and returns its length.
-    pub fn prefetch(&mut self, engine: &SequenceEngine, batches: &[EventBatch], entries: &[QueuedRecord]) -> usize {
+    pub fn prefetch(&mut self, detector: &SequenceDetector, batches: &[EventBatch], entries: &[QueuedRecord]) -> usize {
         let block = &entries[..entries.len().min(BLOCK)];
-        let runs = &engine.store.runs;
+        let runs = &detector.store.runs;
         let Some(last) = block.last().filter(|_| runs.partitions() >= MANY_PARTITIONS) else { return block.len() };
-        let expiring = || engine.expiring(last.time()).take(BLOCK);
+        let expiring = || detector.expiring(last.time()).take(BLOCK);
         self.partitions.clear();
         self.runs.clear();
         for (run, ..) in expiring() {
@@ -54,7 +54,7 @@ impl LookAhead {
                 let run = self.runs[index];
                 let chains = runs.chains(run).iter().enumerate();
                 for (slot, chain) in chains {
-                    engine.store.buffer.prefetch(slot, chain.last);
+                    detector.store.buffer.prefetch(slot, chain.last);
                 }
                 self.runs.extend(runs.next(run).filter(|_| depth < RUNS).inspect(|next| runs.prefetch(*next)));
             }

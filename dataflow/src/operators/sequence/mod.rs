@@ -1,7 +1,7 @@
 //! Sequences and patterns (docs/language/sequences.md).
 //!
 //! ```text
-//! ports ──► RecordQueue ──(one record after the other, by time)──► SequenceEngine ──► MatchItems ──► rows
+//! ports ──► RecordQueue ──(one record after the other, by time)──► SequenceDetector ──► MatchItems ──► rows
 //!            filters, keys and lookups of whole batches             │ runs, captures, deadlines
 //!                                                                   └ Automaton: what a state waits for
 //! ```
@@ -16,7 +16,7 @@ mod automaton;
 mod bound;
 mod buffer;
 pub mod cost;
-mod engine;
+mod detector;
 mod followers;
 pub(crate) mod forecast;
 mod index;
@@ -54,7 +54,7 @@ use crate::state::sparse::CompactionTrigger;
 use crate::state::time::NEVER;
 pub use absences::without_history;
 pub use automaton::Automaton;
-use engine::{IncomingRecord, SequenceEngine};
+use detector::{IncomingRecord, SequenceDetector};
 use look_ahead::LookAhead;
 use rarog_plan::plan::{Op, Sequence as Plan};
 pub use record_queue::port_conditions;
@@ -63,7 +63,7 @@ use std::sync::Arc;
 
 pub struct Sequence {
     queue: RecordQueue,
-    engine: SequenceEngine,
+    detector: SequenceDetector,
     look_ahead: LookAhead,
     /// The watermark after the last chunk.
     watermark: i64,
@@ -74,7 +74,7 @@ pub struct Sequence {
     sparse: CompactionTrigger,
 }
 
-heap_size!(Sequence { engine, queue });
+heap_size!(Sequence { detector, queue });
 
 impl Sequence {
     /// Compiles a sequence.
@@ -85,7 +85,7 @@ impl Sequence {
         let automaton = context.compiled(|| Automaton::new(sequence, &same).map(Arc::new)).clone()?;
         Ok(Sequence {
             queue: RecordQueue::new(sequence, &automaton, context),
-            engine: SequenceEngine::new(sequence, automaton, context),
+            detector: SequenceDetector::new(sequence, automaton, context),
             look_ahead: LookAhead::default(),
             watermark: NEVER,
             same,
@@ -97,33 +97,33 @@ impl Sequence {
     /// Reclaims memory after a burst of runs, by saving and restoring the open runs as for a checkpoint. Buffered
     /// records are untouched. `records` is the size of the last chunk.
     fn compact(&mut self, records: usize, context: &OperatorContext) -> Result<(), SnapshotError> {
-        let runs = &self.engine.store.runs;
+        let runs = &self.detector.store.runs;
         // A trace refers to runs and records by their numbers.
-        if self.engine.trace.is_some() || !self.sparse.is_due(runs.open(), runs.allocated(), records) {
+        if self.detector.trace.is_some() || !self.sparse.is_due(runs.open(), runs.allocated(), records) {
             return Ok(());
         }
         let Op::Sequence(plan) = &context.node().op else { return Ok(()) };
         let mut fresh = Sequence::new(plan, context).map_err(SnapshotError::Incompatible)?;
         let mut written = SnapshotWriter::default();
-        saved::write_runs(&mut self.engine, &mut written);
+        saved::write_runs(&mut self.detector, &mut written);
         let state = OperatorState::of(vec![written]);
         let columns = saved::columns(context);
         let from = SnapshotReader::new(&state, 0, 1);
-        saved::read(&mut fresh.engine, &mut fresh.queue, &from, self.watermark, &columns, context)?;
-        (fresh.engine.moment, fresh.engine.event) = (self.engine.moment, self.engine.event);
-        fresh.engine.store.runs.adopt_changes(&mut self.engine.store.runs);
-        fresh.engine.waited = std::mem::take(&mut self.engine.waited);
-        std::mem::swap(&mut fresh.engine.absences, &mut self.engine.absences);
-        fresh.engine.history_lost = self.engine.history_lost;
-        fresh.engine.forecaster = self.engine.forecaster.take();
-        self.engine = fresh.engine;
+        saved::read(&mut fresh.detector, &mut fresh.queue, &from, self.watermark, &columns, context)?;
+        (fresh.detector.moment, fresh.detector.event) = (self.detector.moment, self.detector.event);
+        fresh.detector.store.runs.adopt_changes(&mut self.detector.store.runs);
+        fresh.detector.waited = std::mem::take(&mut self.detector.waited);
+        std::mem::swap(&mut fresh.detector.absences, &mut self.detector.absences);
+        fresh.detector.history_lost = self.detector.history_lost;
+        fresh.detector.forecaster = self.detector.forecaster.take();
+        self.detector = fresh.detector;
         Ok(())
     }
 
     /// Processes, in order, the records that the watermark reaches in this batch, until the sequence pauses.
     fn take(&mut self, batches: &[EventBatch], chunk: &Chunk, progress: &Progress, context: &OperatorContext) {
         let entries = self.queue.entries(batches);
-        let automaton = &*self.engine.automaton.clone();
+        let automaton = &*self.detector.automaton.clone();
         let w = progress.last();
         let mut next = 0;
         let mut seen = 0;
@@ -132,14 +132,14 @@ impl Sequence {
         };
         while !context.is_paused() {
             if next == seen {
-                seen += self.look_ahead.prefetch(&self.engine, batches, &entries[next..]);
+                seen += self.look_ahead.prefetch(&self.detector, batches, &entries[next..]);
             }
             let entry = entries.get(next).filter(|entry| entry.time() <= w);
             if let Some(taken) = self.queue.next(w, entry, chunk) {
                 if let Some(batch) = self.queue.kept(taken.batch) {
                     let incoming =
                         IncomingRecord { automaton, batch, row: taken.row, progress, own: own(batch, taken.row) };
-                    self.engine.take(&incoming, chunk, context);
+                    self.detector.take(&incoming, chunk, context);
                 }
                 self.queue.release(taken.batch);
                 continue;
@@ -148,7 +148,7 @@ impl Sequence {
             let batch = &batches[entry.batch()];
             let row = entry.row();
             let incoming = IncomingRecord { automaton, batch, row, progress, own: own(batch, row) };
-            self.engine.take(&incoming, chunk, context);
+            self.detector.take(&incoming, chunk, context);
             next += 1;
         }
         if next < entries.len() {
@@ -172,19 +172,19 @@ impl Operator for Sequence {
 
     fn snapshot(&mut self, into: &mut SnapshotWriter, context: &OperatorContext) {
         self.save_common(into, context);
-        let keys = saved::changed_keys(&mut self.engine, into);
-        saved::write_runs(&mut self.engine, into);
+        let keys = saved::changed_keys(&mut self.detector, into);
+        saved::write_runs(&mut self.detector, into);
         for (id, entry) in &keys {
             into.entry(*id, entry);
         }
-        saved::write_waiting(&mut self.queue, &self.engine.waited, self.watermark, into);
+        saved::write_waiting(&mut self.queue, &self.detector.waited, self.watermark, into);
     }
 
     fn restore(&mut self, from: &SnapshotReader<'_>, context: &OperatorContext) -> Result<(), SnapshotError> {
         let saved::SavedSequence { columns, history_lost } = from.common()?;
-        self.engine.history_lost = history_lost;
+        self.detector.history_lost = history_lost;
         self.watermark = from.clock.watermark;
-        saved::read(&mut self.engine, &mut self.queue, from, self.watermark, &columns, context)
+        saved::read(&mut self.detector, &mut self.queue, from, self.watermark, &columns, context)
     }
 
     fn footprint(&mut self) -> StateFootprint {
@@ -198,9 +198,9 @@ impl Operator for Sequence {
         ports: Vec<Option<Rows>>,
         context: &OperatorContext,
     ) -> Option<Rows> {
-        self.engine.items.chunk = chunk.seq;
-        self.engine.gaps.clone_from(progress.gaps);
-        self.engine.merge_deadlines(progress.last());
+        self.detector.items.chunk = chunk.seq;
+        self.detector.gaps.clone_from(progress.gaps);
+        self.detector.merge_deadlines(progress.last());
         let mut batches = Vec::new();
         let records = ports.iter().flatten().map(Rows::len).sum();
         for (port, rows) in ports.into_iter().enumerate() {
@@ -211,21 +211,21 @@ impl Operator for Sequence {
         }
         self.queue.place(&mut batches);
         if let Some(arrival) = chunk.waited_arrival() {
-            self.engine.waited.mark(arrival);
+            self.detector.waited.mark(arrival);
         }
         for batch in &batches {
-            self.engine.waited.add(batch, &self.engine.automaton);
+            self.detector.waited.add(batch, &self.detector.automaton);
         }
         self.take(&batches, chunk, progress, context);
         if context.is_paused() {
-            return self.engine.rows(context);
+            return self.detector.rows(context);
         }
-        self.engine.expire(progress.last(), progress, context);
+        self.detector.expire(progress.last(), progress, context);
         self.watermark = progress.settled();
-        self.engine.expire_keys(self.watermark, records);
-        self.engine.waited.pass(self.watermark);
+        self.detector.expire_keys(self.watermark, records);
+        self.detector.waited.pass(self.watermark);
         self.ended |= progress.end;
-        let matches = self.engine.rows(context);
+        let matches = self.detector.rows(context);
         if chunk.slice.is_none()
             && let Err(error) = self.compact(records, context)
         {
@@ -235,18 +235,18 @@ impl Operator for Sequence {
     }
 
     fn end(&self, context: &OperatorContext) {
-        self.engine.count_open(context);
+        self.detector.count_open(context);
     }
 
     fn open(&self) -> u64 {
-        if self.ended { 0 } else { self.engine.open() }
+        if self.ended { 0 } else { self.detector.open() }
     }
 
     fn due(&mut self) -> Option<i128> {
-        let absences = self.engine.absences.as_mut().and_then(|absences| absences.due());
-        let trends = self.engine.trends.as_mut().and_then(|trends| trends.due());
-        let wait = self.engine.next_wait().map(|end| end.saturating_add(1));
-        let times = self.queue.first().into_iter().chain(self.engine.due()).chain(wait);
+        let absences = self.detector.absences.as_mut().and_then(|absences| absences.due());
+        let trends = self.detector.trends.as_mut().and_then(|trends| trends.due());
+        let wait = self.detector.next_wait().map(|end| end.saturating_add(1));
+        let times = self.queue.first().into_iter().chain(self.detector.due()).chain(wait);
         times.map(i128::from).chain(absences).chain(trends).min()
     }
 

@@ -5,7 +5,7 @@
 
 use super::automaton::{Automaton, slots_captured_by};
 use super::buffer::{CaptureChain, NONE};
-use super::engine::SequenceEngine;
+use super::detector::SequenceDetector;
 use super::saved::{SavedCapture, SavedSlot};
 use super::store::RunStore;
 use crate::state::snapshot::SnapshotError;
@@ -89,20 +89,20 @@ pub struct RestoredOverlaps {
 
 impl RestoredOverlaps {
     pub fn new(
-        engine: &mut SequenceEngine,
+        detector: &mut SequenceDetector,
         partition: u32,
         SavedOverlaps { slot, records, chains }: SavedOverlaps,
         slots: &[SavedSlot],
     ) -> Result<RestoredOverlaps, SnapshotError> {
         let slot = slot as usize;
-        let columns = slots.get(slot).filter(|_| engine.store.buffer.overlaps(slot)).ok_or(SnapshotError::Damaged)?;
+        let columns = slots.get(slot).filter(|_| detector.store.buffer.overlaps(slot)).ok_or(SnapshotError::Damaged)?;
         let mut nodes: Vec<u32> = Vec::with_capacity(records.len());
         for (previous, record) in records {
             let last =
                 if previous == NONE { NONE } else { *nodes.get(previous as usize).ok_or(SnapshotError::Damaged)? };
-            nodes.push(record.restore(engine, slot, CaptureChain { first: last, last }, columns).last);
+            nodes.push(record.restore(detector, slot, CaptureChain { first: last, last }, columns).last);
         }
-        engine.store.runs.partition_mut(partition).captured += nodes.len() as u32;
+        detector.store.runs.partition_mut(partition).captured += nodes.len() as u32;
         Ok(RestoredOverlaps { slot, nodes, chains: chains.into_iter() })
     }
 

@@ -9,7 +9,7 @@
 //! Invariant: a prefix that is not excluded satisfies every step that the run has passed.
 
 use super::automaton::{AutomatonState, Candidate, StepMatcher};
-use super::engine::{IncomingRecord, MatchEnd, SequenceEngine};
+use super::detector::{IncomingRecord, MatchEnd, SequenceDetector};
 use super::predicate::slots_of;
 use rarog_plan::plan::{Element, Expr, Sequence, SequenceEvent, StepCandidate};
 
@@ -74,12 +74,12 @@ pub fn probes_prefixes(sequence: &Sequence, guard: &SequenceEvent) -> bool {
     steps.any(|step| slots.contains(&step.slot))
 }
 
-impl SequenceEngine {
+impl SequenceDetector {
     /// Excludes the prefixes for which the record matches a guard.
     #[cold]
     pub(super) fn test_guards(&mut self, run: u32, tests: &PrefixTests, incoming: &IncomingRecord) {
         for &guard in tests.guards.iter().filter(|&&guard| incoming.passes(&incoming.automaton.matchers[guard])) {
-            self.exclude_prefixes(run, tests, |engine| engine.accepts(guard, Some(run), incoming));
+            self.exclude_prefixes(run, tests, |detector| detector.accepts(guard, Some(run), incoming));
         }
     }
 
@@ -103,12 +103,12 @@ impl SequenceEngine {
         if tests.candidates.contains(&step.element) {
             // The record is not the very next one after a shorter prefix.
             let is_too_far = tests.is_latest && step.is_strict;
-            self.exclude_prefixes(run, tests, |engine| is_too_far || !engine.accepts(matcher, Some(run), incoming));
+            self.exclude_prefixes(run, tests, |detector| is_too_far || !detector.accepts(matcher, Some(run), incoming));
         }
     }
 
     /// Calls `fails` with the run temporarily cut to each of its proper prefixes.
-    fn exclude_prefixes(&mut self, run: u32, tests: &PrefixTests, fails: impl Fn(&mut SequenceEngine) -> bool) {
+    fn exclude_prefixes(&mut self, run: u32, tests: &PrefixTests, fails: impl Fn(&mut SequenceDetector) -> bool) {
         let slot = tests.slot;
         let whole = self.store.runs.chains(run)[slot];
         let latest = self.store.runs.get(run).last;

@@ -5,11 +5,11 @@
 //!                                   A@0 B@1 C@2 A@3:     the run of A@0 matches, which ends that of B@1
 //! ```
 
-use super::engine::SequenceEngine;
+use super::detector::SequenceDetector;
 use crate::interface::OperatorContext;
 use crate::observe::trace::RunEnd;
 
-impl SequenceEngine {
+impl SequenceDetector {
     /// Notes that the record has filled one more member of a leading AND in this run.
     pub(super) fn add_holder(&mut self, run: u32) {
         self.holders.push((run, self.store.runs.get(run).generation));

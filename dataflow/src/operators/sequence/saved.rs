@@ -8,7 +8,7 @@ use super::absences::LatestAbsences;
 use super::assignments::{self, SavedAssignment};
 use super::automaton::Automaton;
 use super::buffer::{CaptureBuffer, CaptureChain, NONE};
-use super::engine::SequenceEngine;
+use super::detector::SequenceDetector;
 use super::forecast::ForecastModel;
 use super::matches::ReportedMatch;
 use super::overlaps::{self, RestoredOverlaps, SavedOverlaps};
@@ -44,7 +44,7 @@ pub type SavedColumns = (Vec<ColumnNames>, Vec<ColumnNames>);
 #[derive(Default, Serialize, Deserialize)]
 pub struct SavedSequence {
     pub columns: SavedColumns,
-    /// See [`SequenceEngine::history_lost`].
+    /// See [`SequenceDetector::history_lost`].
     pub history_lost: Option<i64>,
 }
 
@@ -132,17 +132,17 @@ impl SavedCapture {
     /// Appends the record to a chain.
     pub fn restore(
         self,
-        engine: &mut SequenceEngine,
+        detector: &mut SequenceDetector,
         slot: usize,
         to: CaptureChain,
         saved: &SavedSlot,
     ) -> CaptureChain {
         let SavedCapture { event, time, values, whole, is_excluded } = self;
-        engine.event = engine.event.max(event);
+        detector.event = detector.event.max(event);
         let column = |column: usize, cell: &mut Value| *cell = value(&values, saved[column]);
-        let chain = engine.store.buffer.push(slot, to, CapturedRecord { event, time }, column, || whole);
+        let chain = detector.store.buffer.push(slot, to, CapturedRecord { event, time }, column, || whole);
         if is_excluded {
-            engine.store.buffer.exclude(slot, chain.last);
+            detector.store.buffer.exclude(slot, chain.last);
         }
         chain
     }
@@ -198,7 +198,7 @@ fn value(values: &[Value], place: Option<usize>) -> Value {
 }
 
 /// Writes the tombstones of the state that is kept apart from runs, and returns its entries.
-pub fn changed_keys(engine: &mut SequenceEngine, into: &mut SnapshotWriter) -> Vec<(EntryId, SavedEntry)> {
+pub fn changed_keys(detector: &mut SequenceDetector, into: &mut SnapshotWriter) -> Vec<(EntryId, SavedEntry)> {
     fn changed<T: Clone + Default>(
         keys: Option<&mut ExpiringKeys<T>>,
         entry: fn(SavedExpiringKey<T>) -> SavedEntry,
@@ -207,32 +207,32 @@ pub fn changed_keys(engine: &mut SequenceEngine, into: &mut SnapshotWriter) -> V
         let changed = keys.into_iter().flat_map(|keys| keys.take_changed(into));
         changed.map(|(id, (key, active, value))| (id, entry((key, active, value.clone())))).collect()
     }
-    let mut entries = changed(engine.absences.as_mut(), SavedEntry::Absences, into);
-    entries.extend(changed(engine.trends.as_mut().map(|trends| &mut trends.keys), SavedEntry::Trends, into));
-    entries.extend(changed(engine.forecaster.as_mut().map(|of| &mut of.contexts), SavedEntry::Context, into));
-    entries.extend(engine.forecaster.iter().map(|of| (MODEL_ENTRY, SavedEntry::Model(Box::new(of.model.clone())))));
+    let mut entries = changed(detector.absences.as_mut(), SavedEntry::Absences, into);
+    entries.extend(changed(detector.trends.as_mut().map(|trends| &mut trends.keys), SavedEntry::Trends, into));
+    entries.extend(changed(detector.forecaster.as_mut().map(|of| &mut of.contexts), SavedEntry::Context, into));
+    entries.extend(detector.forecaster.iter().map(|of| (MODEL_ENTRY, SavedEntry::Model(Box::new(of.model.clone())))));
     entries
 }
 
 /// Writes runs, by partition.
-pub fn write_runs(engine: &mut SequenceEngine, into: &mut SnapshotWriter) {
-    for (partition, id) in engine.store.runs.take_changed(into) {
-        into.entry(id, &saved_partition(engine, partition));
+pub fn write_runs(detector: &mut SequenceDetector, into: &mut SnapshotWriter) {
+    for (partition, id) in detector.store.runs.take_changed(into) {
+        into.entry(id, &saved_partition(detector, partition));
     }
 }
 
-pub fn saved_partition(engine: &SequenceEngine, partition: u32) -> SavedEntry {
-    let runs = &engine.store.runs;
+pub fn saved_partition(detector: &SequenceDetector, partition: u32) -> SavedEntry {
+    let runs = &detector.store.runs;
     let at = runs.partition(partition);
     let key = at.key.clone();
     let reported = at.reported.as_ref().map(|reported| reported.0.clone()).unwrap_or_default();
-    let overlaps = overlaps::saved(&engine.store, partition);
-    let writer = CaptureWriter { buffer: &engine.store.buffer, skips_overlaps: !overlaps.is_empty() };
+    let overlaps = overlaps::saved(&detector.store, partition);
+    let writer = CaptureWriter { buffer: &detector.store.buffer, skips_overlaps: !overlaps.is_empty() };
     let with_followers = |run: u32| (saved_run(runs, &writer, run), saved_followers(runs, &writer, run));
     let listed = || runs.of_partition(partition);
-    let assignments = assignments::saved(engine, partition);
+    let assignments = assignments::saved(detector, partition);
     let reserves = (0..).zip(listed()).filter_map(|(index, run)| Some((index, runs.reserves(run)?.clone())));
-    let reserves: Vec<_> = if engine.automaton.ends_other_runs { reserves.collect() } else { Vec::new() };
+    let reserves: Vec<_> = if detector.automaton.ends_other_runs { reserves.collect() } else { Vec::new() };
     let runs = listed().map(with_followers).collect();
     SavedEntry::Partition(SavedPartition { key, runs, reported, overlaps, assignments, reserves })
 }
@@ -330,53 +330,53 @@ pub fn saved_record(batch: &EventBatch, row: usize, waited: &WaitedRecords) -> S
 }
 
 fn add_partition(
-    engine: &mut SequenceEngine,
+    detector: &mut SequenceDetector,
     stored: SavedPartition,
     slots: &[SavedSlot],
 ) -> Result<(), SnapshotError> {
     let SavedPartition { key, runs, reported, overlaps, assignments, reserves } = stored;
     // Two keys may come from different peers, which number their records independently.
-    engine.store.buffer.set_restoring(true);
-    let partition = engine.store.runs.add_partition(hash_values(&key), key);
+    detector.store.buffer.set_restoring(true);
+    let partition = detector.store.runs.add_partition(hash_values(&key), key);
     for reported in &reported {
-        engine.moment = engine.moment.max(reported.moment);
-        engine.event = engine.event.max(reported.events.last().copied().unwrap_or_default());
+        detector.moment = detector.moment.max(reported.moment);
+        detector.event = detector.event.max(reported.events.last().copied().unwrap_or_default());
     }
     if !reported.is_empty() {
-        engine.store.runs.partition_mut(partition).reported = Some(Box::new(ReportedMatches(reported)));
+        detector.store.runs.partition_mut(partition).reported = Some(Box::new(ReportedMatches(reported)));
     }
-    let restored = overlaps.into_iter().map(|saved| RestoredOverlaps::new(engine, partition, saved, slots));
+    let restored = overlaps.into_iter().map(|saved| RestoredOverlaps::new(detector, partition, saved, slots));
     let mut overlaps = restored.collect::<Result<Vec<_>, _>>()?;
-    let automaton = engine.automaton.clone();
+    let automaton = detector.automaton.clone();
     let mut assignments = assignments.into_iter().peekable();
     let mut reserves = reserves.into_iter().peekable();
     for (index, (run, followers)) in (0..).zip(runs) {
-        let leader = add_run(engine, partition, run, slots)?;
-        overlaps.iter_mut().try_for_each(|of| of.assign(&mut engine.store, leader))?;
-        engine.store.reindex(leader, usize::MAX, &automaton, &mut engine.interpreter);
-        engine.schedule_wait(leader);
+        let leader = add_run(detector, partition, run, slots)?;
+        overlaps.iter_mut().try_for_each(|of| of.assign(&mut detector.store, leader))?;
+        detector.store.reindex(leader, usize::MAX, &automaton, &mut detector.interpreter);
+        detector.schedule_wait(leader);
         if let Some((_, reserves)) = reserves.next_if(|(run, _)| *run == index) {
-            engine.store.runs.add_reserves(leader, reserves);
+            detector.store.runs.add_reserves(leader, reserves);
         }
         while let Some(assignment) = assignments.next_if(|assignment| assignment.run == index) {
-            assignment.restore(engine, leader, slots)?;
+            assignment.restore(detector, leader, slots)?;
         }
-        let chains = engine.store.runs.chains(leader).iter().enumerate().filter(|_| !followers.is_empty());
-        let records: Vec<Vec<u32>> = chains.map(|(slot, chain)| engine.store.buffer.records(slot, *chain)).collect();
+        let chains = detector.store.runs.chains(leader).iter().enumerate().filter(|_| !followers.is_empty());
+        let records: Vec<Vec<u32>> = chains.map(|(slot, chain)| detector.store.buffer.records(slot, *chain)).collect();
         for follower in followers {
-            let run = add_follower(engine, leader, &records, follower, slots)?;
-            overlaps.iter_mut().try_for_each(|of| of.assign(&mut engine.store, run))?;
+            let run = add_follower(detector, leader, &records, follower, slots)?;
+            overlaps.iter_mut().try_for_each(|of| of.assign(&mut detector.store, run))?;
         }
     }
     for restored in overlaps {
-        restored.finish(&mut engine.store, partition);
+        restored.finish(&mut detector.store, partition);
     }
     Ok(())
 }
 
 /// Restores this peer's share of a snapshot that was taken at watermark `w`.
 pub fn read(
-    engine: &mut SequenceEngine,
+    detector: &mut SequenceDetector,
     queue: &mut RecordQueue,
     from: &SnapshotReader<'_>,
     w: i64,
@@ -387,55 +387,55 @@ pub fn read(
     let since = from.resume_point().filter(|_| *then == now);
     let ports = column_mapping(&then.0, &now.0);
     let slots = column_mapping(&then.1, &now.1);
-    let was_empty = engine.store.runs.allocated() == 0;
+    let was_empty = detector.store.runs.allocated() == 0;
     let mut waiting: BTreeMap<(usize, u64), Vec<SavedRecord>> = BTreeMap::new();
     let mut wait = |record: SavedRecord| waiting.entry((record.port as usize, record.seq)).or_default().push(record);
     from.each(|saved: SavedEntry| {
         match saved {
-            SavedEntry::Partition(partition) => add_partition(engine, partition, &slots)?,
+            SavedEntry::Partition(partition) => add_partition(detector, partition, &slots)?,
             SavedEntry::Waiting(record) => wait(record),
             SavedEntry::Batch(records) => {
                 for record in records.into_iter().filter(|record| record.time > w) {
                     wait(record);
                 }
             }
-            SavedEntry::Absences(saved) => _ = engine.absences.as_mut().ok_or(SnapshotError::Damaged)?.restore(saved),
-            SavedEntry::Trends(saved) => engine.trends.as_mut().ok_or(SnapshotError::Damaged)?.restore(saved),
+            SavedEntry::Absences(saved) => _ = detector.absences.as_mut().ok_or(SnapshotError::Damaged)?.restore(saved),
+            SavedEntry::Trends(saved) => detector.trends.as_mut().ok_or(SnapshotError::Damaged)?.restore(saved),
             SavedEntry::Context(saved) => {
-                engine.forecaster.as_mut().ok_or(SnapshotError::Damaged)?.contexts.restore(saved);
+                detector.forecaster.as_mut().ok_or(SnapshotError::Damaged)?.contexts.restore(saved);
             }
             SavedEntry::Model(model) if model.tree.is_valid() => {
-                engine.forecaster.as_mut().ok_or(SnapshotError::Damaged)?.model = *model;
+                detector.forecaster.as_mut().ok_or(SnapshotError::Damaged)?.model = *model;
             }
             SavedEntry::Model(_) => return Err(SnapshotError::Damaged),
         }
         Ok(())
     })?;
-    engine.store.buffer.set_restoring(false);
-    engine.store.runs.resume_from(since);
-    if let Some(absences) = &mut engine.absences {
+    detector.store.buffer.set_restoring(false);
+    detector.store.runs.resume_from(since);
+    if let Some(absences) = &mut detector.absences {
         absences.resume_from(since);
     }
-    if let Some(trends) = &mut engine.trends {
+    if let Some(trends) = &mut detector.trends {
         trends.keys.resume_from(since);
     }
-    if let Some(of) = &mut engine.forecaster {
+    if let Some(of) = &mut detector.forecaster {
         of.contexts.resume_from(since);
     }
     if was_empty {
-        engine.merge_deadlines(FOREVER);
+        detector.merge_deadlines(FOREVER);
     }
     if waiting.is_empty() {
         return Ok(());
     }
     for record in waiting.values().flatten().filter(|record| record.has_waited) {
-        engine.waited.mark(record.time);
+        detector.waited.mark(record.time);
     }
     for ((port, seq), records) in waiting {
         let columns = ports.get(port).ok_or(SnapshotError::Damaged)?;
         let places = records.iter().map(|record| record.place).collect();
         let batch = queue.restore(port, seq, rows(records, columns), places, since);
-        engine.waited.add(&batch, &engine.automaton);
+        detector.waited.add(&batch, &detector.automaton);
     }
     queue.sort();
     Ok(())
@@ -444,64 +444,64 @@ pub fn read(
 /// For each column of a slot, its index in the snapshot.
 pub type SavedSlot = Vec<Option<usize>>;
 
-fn new_run(engine: &mut SequenceEngine, new: NewRun) -> Result<u32, SnapshotError> {
-    if new.state as usize >= engine.automaton.states.len() {
+fn new_run(detector: &mut SequenceDetector, new: NewRun) -> Result<u32, SnapshotError> {
+    if new.state as usize >= detector.automaton.states.len() {
         return Err(SnapshotError::Damaged);
     }
-    engine.moment = engine.moment.max(new.creation);
-    let run = engine.store.runs.add(new);
-    engine.add_deadline(run);
+    detector.moment = detector.moment.max(new.creation);
+    let run = detector.store.runs.add(new);
+    detector.add_deadline(run);
     Ok(run)
 }
 
-fn add_captures(engine: &mut SequenceEngine, run: u32, slot: usize, records: Vec<SavedCapture>, saved: &SavedSlot) {
+fn add_captures(detector: &mut SequenceDetector, run: u32, slot: usize, records: Vec<SavedCapture>, saved: &SavedSlot) {
     let mut chain = CaptureChain::EMPTY;
-    let partition = engine.store.runs.get(run).partition;
-    engine.store.runs.partition_mut(partition).captured += records.len() as u32;
+    let partition = detector.store.runs.get(run).partition;
+    detector.store.runs.partition_mut(partition).captured += records.len() as u32;
     for record in records {
-        chain = record.restore(engine, slot, chain, saved);
+        chain = record.restore(detector, slot, chain, saved);
     }
-    *engine.store.runs.chain_mut(run, slot) = chain;
+    *detector.store.runs.chain_mut(run, slot) = chain;
 }
 
 fn add_run(
-    engine: &mut SequenceEngine,
+    detector: &mut SequenceDetector,
     partition: u32,
     saved: SavedRun,
     slots: &[SavedSlot],
 ) -> Result<u32, SnapshotError> {
     let SavedRun { creation, began, start, last, filled, state, key, captured } = saved;
-    let run = new_run(engine, NewRun { creation, began, time: start, state, partition, key: key.map(Box::new) })?;
-    let at = engine.store.runs.get_mut(run);
+    let run = new_run(detector, NewRun { creation, began, time: start, state, partition, key: key.map(Box::new) })?;
+    let at = detector.store.runs.get_mut(run);
     (at.last, at.filled) = (last, filled);
     for (slot, (records, columns)) in captured.into_iter().zip(slots).enumerate() {
-        add_captures(engine, run, slot, records, columns);
+        add_captures(detector, run, slot, records, columns);
     }
     Ok(run)
 }
 
 /// `of_leader` has the leader's records, by slot.
 fn add_follower(
-    engine: &mut SequenceEngine,
+    detector: &mut SequenceDetector,
     leader: u32,
     of_leader: &[Vec<u32>],
     saved: SavedFollower,
     slots: &[SavedSlot],
 ) -> Result<u32, SnapshotError> {
     let SavedFollower { creation, began, start, state, captured } = saved;
-    let partition = engine.store.runs.get(leader).partition;
-    let run = new_run(engine, NewRun { creation, began, time: start, state, partition, key: None })?;
+    let partition = detector.store.runs.get(leader).partition;
+    let run = new_run(detector, NewRun { creation, began, time: start, state, partition, key: None })?;
     for (slot, (captured, columns)) in captured.into_iter().zip(slots).enumerate() {
         match captured {
-            FollowerCaptures::Own(records) => add_captures(engine, run, slot, records, columns),
+            FollowerCaptures::Own(records) => add_captures(detector, run, slot, records, columns),
             FollowerCaptures::Behind(count) => {
                 let first = *of_leader[slot].get(count as usize).ok_or(SnapshotError::Damaged)?;
-                *engine.store.runs.chain_mut(run, slot) = CaptureChain { first, last: NONE };
+                *detector.store.runs.chain_mut(run, slot) = CaptureChain { first, last: NONE };
             }
         }
     }
-    engine.store.runs.unlink(run);
-    engine.store.link_follower(run, leader);
+    detector.store.runs.unlink(run);
+    detector.store.link_follower(run, leader);
     Ok(run)
 }
 

@@ -3,12 +3,12 @@
 //! Invariant: after each match, all runs of its key that started at or before the last consumed record end. The current
 //! record opens no run if it is itself consumed.
 
-use super::engine::SequenceEngine;
+use super::detector::SequenceDetector;
 use crate::interface::OperatorContext;
 use crate::observe::trace::RunEnd;
 use rarog_plan::plan::MatchSkip;
 
-impl SequenceEngine {
+impl SequenceDetector {
     /// Number of the first record of a run.
     pub(super) fn first_event(&self, run: u32) -> u64 {
         let chains = self.store.runs.chains(run)[..self.automaton.slots].iter().enumerate();

@@ -2,7 +2,7 @@
 
 use super::automaton::{Automaton, CaptureTarget, RunSignature, StepMatcher};
 use super::buffer::{CaptureBuffer, CaptureChain, NONE};
-use super::engine::IncomingRecord;
+use super::detector::IncomingRecord;
 use super::index::{RunIndex, index_hash};
 use super::predicate::SequenceInterpreter;
 use super::record_pool::CapturedRecord;

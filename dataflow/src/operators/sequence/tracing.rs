@@ -1,15 +1,15 @@
 //! Counts how runs end, and records their changes when the pipeline is traced.
 
 use super::buffer::NONE;
-use super::engine::{IncomingRecord, SequenceEngine};
+use super::detector::{IncomingRecord, SequenceDetector};
 use crate::interface::OperatorContext;
 use crate::observe::trace::{RowId, RowPart, RunChange, RunEnd, RunEvent, TracePoint, Tracer};
 use rarog_plan::plan::{Expr, Sequence};
 
 pub struct RunTrace {
-    engine: u64,
+    detector: u64,
     reads: Vec<Expr>,
-    /// The records processed since the engine last had no runs, and the number of the first.
+    /// The records processed since the detector last had no runs, and the number of the first.
     records: Vec<Option<RowId>>,
     first_number: u64,
     /// The current record and time.
@@ -23,7 +23,7 @@ impl RunTrace {
     pub fn new(sequence: &Sequence, tracer: &Tracer) -> RunTrace {
         let (records, first_number, cause, events, matches) = Default::default();
         RunTrace {
-            engine: tracer.next_engine(),
+            detector: tracer.next_detector(),
             reads: sequence.captured_reads(),
             records,
             first_number,
@@ -38,7 +38,7 @@ impl RunTrace {
     }
 }
 
-impl SequenceEngine {
+impl SequenceDetector {
     #[cold]
     pub(super) fn trace_record(&mut self, incoming: &IncomingRecord, context: &OperatorContext) {
         let (Some(trace), Some(tracer), batch) = (&mut self.trace, context.tracer(), incoming.batch) else { return };
@@ -72,7 +72,7 @@ impl SequenceEngine {
         let reads = trace.reads.iter().map(|read| self.interpreter.eval(read, &view)).collect();
         self.interpreter.reset();
         trace.events.push(RunEvent {
-            run: (trace.engine, own.creation),
+            run: (trace.detector, own.creation),
             change,
             record: trace.cause.0,
             time: trace.cause.1,

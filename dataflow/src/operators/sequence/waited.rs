@@ -4,7 +4,7 @@
 //! emits no match if such a record, still queued with a later time, fits one of its guards.
 
 use super::automaton::Automaton;
-use super::engine::{IncomingRecord, SequenceEngine, arrival_of};
+use super::detector::{IncomingRecord, SequenceDetector, arrival_of};
 use super::record_queue::EventBatch;
 use crate::clock::Progress;
 use crate::state::heap_size::heap_size;
@@ -67,7 +67,7 @@ impl WaitedRecords {
     }
 }
 
-impl SequenceEngine {
+impl SequenceDetector {
     /// Returns whether a record that waited cancels a run at its deadline.
     #[inline]
     pub(super) fn is_cancelled(&mut self, run: u32, deadline: i64, progress: &Progress) -> bool {
@@ -82,7 +82,7 @@ impl SequenceEngine {
     /// Returns whether a record that waited, and arrived after the run began, fits a guard.
     #[cold]
     fn has_waited(&mut self, guard: usize, run: u32, deadline: i64, progress: &Progress) -> bool {
-        let SequenceEngine { automaton, store, interpreter, waited, .. } = self;
+        let SequenceDetector { automaton, store, interpreter, waited, .. } = self;
         let automaton = &**automaton;
         let at = store.runs.get(run);
         let matcher = &automaton.matchers[guard];

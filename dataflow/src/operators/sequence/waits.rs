@@ -3,7 +3,7 @@
 //! Invariant: each waiting run that is not a follower has an entry in the queue, at or before the end of its wait. A
 //! capture that restarts the wait leaves the entry alone, and it is moved when it comes first.
 
-use super::engine::{MatchEnd, SequenceEngine};
+use super::detector::{MatchEnd, SequenceDetector};
 use super::reached;
 use super::runs::{Run, Runs};
 use crate::clock::Progress;
@@ -30,7 +30,7 @@ impl WaitEnd {
 
 pub type WaitQueue = BinaryHeap<Reverse<WaitEnd>>;
 
-impl SequenceEngine {
+impl SequenceDetector {
     fn wait_of(&self, run: u32) -> Option<(StepWait, WaitEnd)> {
         let Run { state, last, creation, generation, .. } = *self.store.runs.get(run);
         let wait = self.automaton.states[state as usize].wait?;
@@ -69,7 +69,7 @@ impl SequenceEngine {
         None
     }
 
-    /// Ends the wait that [`SequenceEngine::next_wait`] has found.
+    /// Ends the wait that [`SequenceDetector::next_wait`] has found.
     pub(super) fn end_wait(&mut self, progress: &Progress, context: &OperatorContext) {
         let Some(Reverse(WaitEnd { run, time, .. })) = self.waits.pop() else { return };
         let Some((wait, _)) = self.wait_of(run) else { return };

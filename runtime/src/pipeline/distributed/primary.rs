@@ -19,7 +19,7 @@ use rarog_connectors::connector::{ConnectionState, Incident};
 use rarog_dataflow::batch::Chunk;
 use rarog_dataflow::observe::gauge::OperatorCounts;
 use rarog_dataflow::order::packed::PackedBatch;
-use rarog_dataflow::run::route::is_replicated;
+use rarog_dataflow::run::route::is_broadcast;
 use rarog_dataflow::run::{CompletedChunk, OutputRows};
 use rarog_plan::plan::NodeId;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -574,7 +574,7 @@ fn tick(member: &Weak<Member>) {
         drop(state);
         member.tick();
         let mut nodes = pipeline.gauges().watched_nodes();
-        nodes.retain(|node| !is_replicated(&pipeline.plan().nodes[*node as usize].op));
+        nodes.retain(|node| !is_broadcast(&pipeline.plan().nodes[*node as usize].op));
         let outputs = pipeline.host.observer().is_some_and(|observer| observer.is_followed());
         if (&nodes, outputs) != (&watched.0, watched.1) {
             watched = (nodes.clone(), outputs);

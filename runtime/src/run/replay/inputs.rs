@@ -10,7 +10,7 @@ use crate::support::error::PipelineError;
 use crate::support::stop::Stop;
 use rarog_dataflow::clock::ClockMode;
 use rarog_dataflow::rt::{PipelineJob, StartPoint};
-use rarog_dataflow::run::route::is_replicated;
+use rarog_dataflow::run::route::is_broadcast;
 use rarog_dataflow::run::{Host, RunEnvironment};
 use rarog_dataflow::state::files;
 use rarog_dataflow::state::spill::{RunSpill, SpillPool};
@@ -150,7 +150,7 @@ impl FileInputs {
         let given = plan.tables().filter(|(_, name, _)| self.has_table(name));
         let mut removed: BTreeSet<_> = given.map(|(node, ..)| node).collect();
         for (id, node) in (0..).zip(&plan.nodes) {
-            if is_replicated(&node.op) && node.inputs.iter().any(|input| removed.contains(input)) {
+            if is_broadcast(&node.op) && node.inputs.iter().any(|input| removed.contains(input)) {
                 removed.insert(id);
             }
         }

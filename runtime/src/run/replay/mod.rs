@@ -12,6 +12,7 @@ mod shown;
 pub mod side_inputs;
 pub mod stoppable;
 
+use self::bytes::{InputBytes, OpenBytes};
 use crate::checkpoint::{Checkpoints, FilePosition, InputPosition};
 use crate::intake::in_turn;
 use crate::reader::dataset::Dataset;
@@ -19,7 +20,6 @@ use crate::recording::{RecordingReader, starts_recording};
 use crate::support::error::InputError;
 use crate::support::reporter::Reporter;
 use crate::support::stop::Stop;
-use self::bytes::{InputBytes, OpenBytes};
 pub use inputs::{FileInputs, OpenInputs};
 pub use memory::{MemoryContent, MemoryInput};
 use merged::MergedReplay;
@@ -479,7 +479,9 @@ impl Replay {
         }
         let (part, end) = match self.inner.next(&mut state) {
             Ok(Some(next)) => next,
-            Ok(None) if state.reader().is_some_and(FileReader::holds_lines) => return PullResult::Later(HELD_LINES_POLL),
+            Ok(None) if state.reader().is_some_and(FileReader::holds_lines) => {
+                return PullResult::Later(HELD_LINES_POLL);
+            }
             Ok(None) => return PullResult::Pending,
             Err(error) => return self.inner.yield_decoded(&mut state, Err(error)),
         };

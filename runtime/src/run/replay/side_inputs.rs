@@ -4,8 +4,8 @@
 //! rows advance no clock, so they never make an event late.
 
 use super::{FileInputs, MemoryInput};
-use crate::reader::text_format;
 use crate::reader::table_text::TableText;
+use crate::reader::text_format;
 use crate::recording::{RecordedNotes, has_notes};
 use crate::run::enrichment::Enrichment;
 use crate::run::report::RunContext;

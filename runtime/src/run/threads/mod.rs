@@ -9,7 +9,7 @@ pub mod grace;
 use crate::support::stop::Stop;
 use parking_lot::Mutex;
 use rarog_dataflow::kernel::can_take_long;
-use rarog_dataflow::rt::{self, PipelineJob, ProcessLinks, RunHandle, RunOutcome, WorkerThread};
+use rarog_dataflow::rt::{self, DataflowThread, PipelineJob, ProcessLinks, RunHandle, RunOutcome};
 use rarog_dataflow::run::RunError;
 use std::sync::Arc;
 use std::thread;
@@ -22,14 +22,14 @@ pub struct OpenedPipeline {
     pub stop: Arc<Stop>,
 }
 
-pub struct WorkerPool {
+pub struct ThreadPool {
     /// The maximum number of shared threads.
     limit: usize,
     shared: Mutex<Vec<SharedThread>>,
 }
 
 struct SharedThread {
-    thread: WorkerThread,
+    thread: DataflowThread,
     /// The reference count tracks the number of pipelines on the thread.
     load: Arc<()>,
 }
@@ -42,16 +42,16 @@ enum ThreadUse {
     Wide { end: Arc<RunOutcome>, stop: Arc<Stop> },
 }
 
-impl Default for WorkerPool {
-    fn default() -> WorkerPool {
-        WorkerPool::new()
+impl Default for ThreadPool {
+    fn default() -> ThreadPool {
+        ThreadPool::new()
     }
 }
 
-impl WorkerPool {
+impl ThreadPool {
     /// Creates an empty pool that grows to at most one thread per processor.
-    pub fn new() -> WorkerPool {
-        WorkerPool { limit: thread::available_parallelism().map_or(1, usize::from), shared: Mutex::default() }
+    pub fn new() -> ThreadPool {
+        ThreadPool { limit: thread::available_parallelism().map_or(1, usize::from), shared: Mutex::default() }
     }
 
     /// Starts a pipeline, on `width` dedicated threads if `width` is greater than 1.
@@ -75,7 +75,7 @@ impl WorkerPool {
         let index = match free {
             Some((index, _)) => index,
             None => {
-                let thread = WorkerThread::start(&format!("worker-{}", shared.len()))?;
+                let thread = DataflowThread::start(&format!("dataflow-{}", shared.len()))?;
                 shared.push(SharedThread { thread, load: Arc::default() });
                 shared.len() - 1
             }
@@ -86,7 +86,7 @@ impl WorkerPool {
 }
 
 fn start_alone(job: PipelineJob) -> Result<PipelineRun, RunError> {
-    let thread = WorkerThread::start("worker-alone")?;
+    let thread = DataflowThread::start("dataflow-alone")?;
     let running = thread.install(job)?;
     thread.detach();
     Ok(PipelineRun(ThreadUse::Narrow { running, _load: Arc::default() }))

@@ -117,17 +117,17 @@ fn passes((feed, rows): &PipelineIo) {
 #[test]
 fn dropping_pipeline_leaves_others_running() {
     for width in [1, 2] {
-        let workers = WorkerPool { limit: 2, ..WorkerPool::new() };
+        let pool = ThreadPool { limit: 2, ..ThreadPool::new() };
         let mut pipelines: Vec<_> = (0..5)
             .map(|_| {
                 let (opened, outside) = open();
-                (workers.start(opened, width).expect("it starts"), outside)
+                (pool.start(opened, width).expect("it starts"), outside)
             })
             .collect();
         for (_, outside) in &pipelines {
             passes(outside);
         }
-        assert_eq!(workers.shared.lock().len(), if width == 1 { 2 } else { 0 });
+        assert_eq!(pool.shared.lock().len(), if width == 1 { 2 } else { 0 });
         let (dropped, _) = pipelines.remove(0);
         dropped.drop_now();
         assert!(dropped.ended().is_some());
@@ -156,15 +156,15 @@ fn endless() -> Arc<Plan> {
 #[test]
 fn slow_record_does_not_block_other_pipelines() {
     for width in [1, 2] {
-        let workers = WorkerPool { limit: 1, ..WorkerPool::new() };
+        let pool = ThreadPool { limit: 1, ..ThreadPool::new() };
         let (opened, busy) = open_plan(endless());
-        let busy_run = workers.start(opened, width).expect("it starts");
+        let busy_run = pool.start(opened, width).expect("it starts");
         // Each record takes seconds, so together they exceed the timeout for the other pipeline.
         for _ in 0..1000 {
             busy.0.push("{\"type\":\"A\",\"i\":1}\n");
         }
         let (opened, outside) = open();
-        let run = workers.start(opened, 1).expect("it starts");
+        let run = pool.start(opened, 1).expect("it starts");
         passes(&outside);
         busy_run.drop_now();
         assert_eq!(busy.1.try_iter().count(), 0, "the dropped pipeline completes no chunk");
@@ -174,9 +174,9 @@ fn slow_record_does_not_block_other_pipelines() {
 
 #[test]
 fn assigns_least_loaded_thread() {
-    let workers = WorkerPool { limit: 2, ..WorkerPool::new() };
-    let start = || workers.start(open().0, 1).expect("it starts");
-    let loads = || workers.shared.lock().iter().map(|it| Arc::strong_count(&it.load) - 1).collect::<Vec<_>>();
+    let pool = ThreadPool { limit: 2, ..ThreadPool::new() };
+    let start = || pool.start(open().0, 1).expect("it starts");
+    let loads = || pool.shared.lock().iter().map(|it| Arc::strong_count(&it.load) - 1).collect::<Vec<_>>();
     let mut runs = vec![start(), start(), start()];
     assert_eq!(loads(), [2, 1]);
     // Drop both pipelines of the first thread.

@@ -4,7 +4,7 @@ use crate::{MemoryLimit, Target, file};
 use rarog_dataflow::batch::Chunk;
 use rarog_dataflow::clock::ClockMode;
 use rarog_dataflow::decode::{DeadRecord, Decoder, TimeCarryChain};
-use rarog_dataflow::rt::{Intake, PipelineJob, PullResult, WorkerThread};
+use rarog_dataflow::rt::{DataflowThread, Intake, PipelineJob, PullResult};
 use rarog_dataflow::run::{CompletedChunk, Host, RunEnvironment};
 use rarog_lang::compile::{CompileOptions, compile};
 use rarog_lang::plan::Plan;
@@ -114,7 +114,7 @@ fn restored(bytes: &[u8]) -> Result<(), String> {
     };
     // Reuse this thread's name so that the worker's panics are counted with ours.
     let name = thread::current().name().unwrap_or_default().to_owned();
-    let run = WorkerThread::start(&name).and_then(|thread| thread.install(job));
+    let run = DataflowThread::start(&name).and_then(|thread| thread.install(job));
     run.and_then(|run| run.wait()).map_err(|error| error.to_string())
 }
 

@@ -5,7 +5,7 @@ use crate::{MemoryLimit, Target, file};
 use rarog_api::seams::Disk;
 use rarog_api::seams::memory::MemoryDisk;
 use rarog_control::agent::assignment_store::AssignmentStore;
-use rarog_control::agent::fake_engine::FakeEngine;
+use rarog_control::agent::fake_executor::FakeExecutor;
 use rarog_control::worker::standalone::Standalone;
 use rarog_copies::CopyStore;
 use std::sync::Arc;
@@ -79,7 +79,7 @@ pub static WORKER_FOLDER: Target = Target {
         simulate(async {
             let rules = rarog::connector_kinds::rules();
             let open = Standalone::open(
-                Arc::new(FakeEngine::default()),
+                Arc::new(FakeExecutor::default()),
                 disk,
                 Arc::new(FrozenClock),
                 Arc::new(SequentialEntropy::default()),

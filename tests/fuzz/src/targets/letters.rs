@@ -1,7 +1,7 @@
 //! The dead-letter journal, with an arbitrary segment file.
 
 use crate::{MemoryLimit, Target, file};
-use rarog::cluster::engine::DeadLetterFolders;
+use rarog::cluster::executor::DeadLetterFolders;
 use rarog_control::worker::letters::{Letter, Selection};
 use rarog_model::ids::Uuid;
 use rarog_testkit::Scratch;

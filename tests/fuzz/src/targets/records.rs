@@ -4,10 +4,10 @@ use crate::{MemoryLimit, Target, file, files_of_cases};
 use rarog_dataflow::batch::Chunk;
 use rarog_dataflow::decode::{DecodedChunk, Decoder, IncomingMessage, TimeCarryChain, batch_offset_after};
 use rarog_dataflow::encode::record_json;
+use rarog_dataflow::text::FileReader;
 use rarog_dataflow::text::TextFormat;
 use rarog_lang::compile::{CompileOptions, compile};
 use rarog_lang::plan::Plan;
-use rarog_dataflow::text::FileReader;
 use std::sync::{Arc, LazyLock};
 
 /// Lines of `.evt`.

@@ -9,8 +9,8 @@ use rarog_api::limits::RateLimit;
 use rarog_api::seams::memory::MemoryDisk;
 use rarog_api::seams::{Net, Pending};
 use rarog_api::server::serve;
-use rarog_control::agent::engine::Refused;
-use rarog_control::agent::fake_engine::FakeEngine;
+use rarog_control::agent::executor::Refused;
+use rarog_control::agent::fake_executor::FakeExecutor;
 use rarog_control::worker::letters::{DeadLetterPage, Selection};
 use rarog_control::worker::standalone::Standalone;
 use rarog_control::worker::{
@@ -197,18 +197,18 @@ GET /api/v1/pipelines/00000000-0000-0001-0000-000000000002/dlq?after=1&limit=5&r
 ];
 
 fn worker() -> Arc<WorkerApi> {
-    let engine = Arc::new(FakeEngine::default());
+    let executor = Arc::new(FakeExecutor::default());
     let rules = rarog::connector_kinds::rules();
     Arc::new(WorkerApi {
         name: "w".into(),
-        engine: engine.clone(),
+        executor: executor.clone(),
         outputs: Arc::new(Idle),
         observer: Arc::new(Idle),
         dead_letters: Arc::new(Idle),
         states: Arc::new(Idle),
         transfers: Transfers::default(),
         standalone: Standalone::open(
-            engine,
+            executor,
             Arc::new(MemoryDisk::new()),
             Arc::new(FrozenClock),
             Arc::new(SequentialEntropy::default()),
@@ -217,7 +217,7 @@ fn worker() -> Arc<WorkerApi> {
             rules,
         )
         .expect("the folder can be read"),
-        membership: Arc::new(NoCluster),
+        cluster_link: Arc::new(NoCluster),
         keys: ApiKeys::none(),
         rate: Arc::new(RateLimit::new(0)),
         origins: PageOrigins::default(),

@@ -5,7 +5,7 @@ use crate::{MemoryLimit, Target, file};
 use futures_util::{SinkExt, StreamExt};
 use rarog_api::seams::memory::MemoryDisk;
 use rarog_api::wire::{AGENT_PATH, ToAgent};
-use rarog_control::agent::fake_engine::FakeEngine;
+use rarog_control::agent::fake_executor::FakeExecutor;
 use rarog_control::agent::{Agent, AgentConfig};
 use rarog_copies::{CopyStore, ObjectStores};
 use rarog_model::ids::{Uuid, WorkerId};
@@ -101,7 +101,7 @@ pub static FRAMES_TO_WORKER: Target = Target {
                 address: "http://w:1".into(),
                 capacity: Capacity { cpu_cores: 1, pipelines_running: 0, max_pipelines: 9 },
             };
-            let engine = Arc::new(FakeEngine::default());
+            let engine = Arc::new(FakeExecutor::default());
             let seams = seams(&net, MemoryDisk::new());
             let agent = Agent::start(config, engine, seams, CopyStore::in_memory(), ObjectStores::default());
             let agent = agent.expect("its disk is empty");

@@ -10,12 +10,12 @@
 
 mod calls;
 mod load;
-mod member;
+mod server_process;
 
 pub use crate::wait::{wait_until, wait_until_with};
 pub use calls::{ClusterClient, group_of};
 pub use load::{Load, Tally};
-pub use member::Member;
+pub use server_process::ServerProcess;
 
 use crate::broker::tls_file;
 use crate::ports::free_port;
@@ -31,9 +31,9 @@ pub struct Cluster {
     /// The broker that pipelines use.
     pub broker: Broker,
     /// Coordinator `i` has node id `i + 1`.
-    pub coordinators: Vec<Member>,
+    pub coordinators: Vec<ServerProcess>,
     /// Worker `i` is `worker-<i + 1>`.
-    pub workers: Vec<Member>,
+    pub workers: Vec<ServerProcess>,
 }
 
 /// How a cluster is laid out.
@@ -128,7 +128,7 @@ impl Cluster {
             }
             arguments.extend(zone(index).map(String::from));
             arguments.extend(certificates.iter().chain(&layout.coordinator_options).cloned());
-            Member::start(&directory, &format!("coordinator-{}", index + 1), *port, data, arguments)
+            ServerProcess::start(&directory, &format!("coordinator-{}", index + 1), *port, data, arguments)
         };
         let coordinators = ports.iter().enumerate().map(coordinator).collect();
         let worker = |(index, home): (usize, &usize)| {
@@ -142,7 +142,7 @@ impl Cluster {
             arguments.extend(["--port".into(), port.to_string(), "--state-dir".into(), data.display().to_string()]);
             arguments.extend(zone(index).map(String::from));
             arguments.extend(certificates.iter().chain(&layout.worker_options).cloned());
-            Member::start_with(&directory, &name, port, data, arguments, layout.worker_environment.clone())
+            ServerProcess::start_with(&directory, &name, port, data, arguments, layout.worker_environment.clone())
         };
         let workers = layout.homes.iter().enumerate().map(worker).collect();
         let coordinator = |port: &u16| Rest { secure: layout.secure, ..Rest::at(*port) };
@@ -156,7 +156,7 @@ impl Cluster {
     }
 
     /// Starts a second process with a worker's name, but its own port and state directory.
-    pub fn twin_of(&self, worker: usize) -> Member {
+    pub fn twin_of(&self, worker: usize) -> ServerProcess {
         let of = &self.workers[worker];
         let port = free_port();
         let data = self.directory.join(format!("{}-twin", of.name));
@@ -165,7 +165,24 @@ impl Cluster {
             let at = arguments.iter().position(|argument| argument == option).expect("workers are started with both");
             arguments[at + 1] = value;
         }
-        Member::start(&self.directory, &format!("{}-twin", of.name), port, data, arguments)
+        ServerProcess::start(&self.directory, &format!("{}-twin", of.name), port, data, arguments)
+    }
+
+    /// Returns the coordinators, then the workers.
+    pub fn servers(&mut self) -> impl Iterator<Item = &mut ServerProcess> {
+        self.coordinators.iter_mut().chain(&mut self.workers)
+    }
+
+    /// Restarts all servers with another binary, and without their data.
+    pub fn start_over_with(&mut self, binary: &Path) {
+        for server in self.servers() {
+            server.kill();
+        }
+        for server in self.servers() {
+            server.wipe();
+            server.program = Some(binary.into());
+            server.launch();
+        }
     }
 
     /// Starts a coordinator with the next node id, which is no member yet. Returns its index.
@@ -185,7 +202,7 @@ impl Cluster {
                 _ => continue,
             };
         }
-        self.coordinators.push(Member::start(&self.directory, &name, port, data, arguments));
+        self.coordinators.push(ServerProcess::start(&self.directory, &name, port, data, arguments));
         index
     }
 
@@ -198,7 +215,7 @@ impl Cluster {
     /// Returns the logs of all processes, for failure messages.
     pub fn logs(&self) -> String {
         let all = self.coordinators.iter().chain(&self.workers);
-        all.map(|member| format!("--- {} ---\n{}", member.name, member.log())).collect()
+        all.map(|server| format!("--- {} ---\n{}", server.name, server.log())).collect()
     }
 }
 

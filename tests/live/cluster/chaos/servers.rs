@@ -1,7 +1,7 @@
 //! The coordinators and workers, each on a machine of its own, and the faults of those machines.
 
 use super::schedule::{COORDINATORS, Direction, Fault, FaultKind, WORKERS, ZONES};
-use rarog_testkit::cluster::Member;
+use rarog_testkit::cluster::ServerProcess;
 use rarog_testkit::machine::{Machine, Network, Partition};
 use rarog_testkit::ports::free_port;
 use rarog_testkit::rest::Rest;
@@ -52,7 +52,7 @@ impl Access {
 }
 
 pub struct Server {
-    pub member: Member,
+    pub member: ServerProcess,
     machine: Machine,
     /// Whether a fault keeps it from running.
     pub is_held: bool,
@@ -137,7 +137,7 @@ impl Servers {
         *arguments.iter_mut().find(|word| *word == "{data}").unwrap() = data.display().to_string();
         self.network.open(port, machine.number);
         let name = format!("{name}-{}", machine.number);
-        let member = Member::start_with(directory, &name, port, data, arguments, machine.environment());
+        let member = ServerProcess::start_with(directory, &name, port, data, arguments, machine.environment());
         Server { member, machine, is_held: false, excuse: None, is_drained: false }
     }
 

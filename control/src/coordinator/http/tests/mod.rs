@@ -168,11 +168,11 @@ impl ReplicatedState for Fake {
 }
 
 impl ConsensusMonitor for Fake {
-    fn add_member(&self, _: Option<u64>, _: String) -> Pending<'_, Result<u64, crate::raft::MemberError>> {
+    fn add_member(&self, _: Option<u64>, _: String) -> Pending<'_, Result<u64, crate::raft::MembershipError>> {
         Box::pin(async { Ok(2) })
     }
 
-    fn remove_member(&self, _: u64) -> Pending<'_, Result<(), crate::raft::MemberError>> {
+    fn remove_member(&self, _: u64) -> Pending<'_, Result<(), crate::raft::MembershipError>> {
         Box::pin(async { Ok(()) })
     }
 

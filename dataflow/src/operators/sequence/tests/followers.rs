@@ -167,7 +167,7 @@ fn shared_captures_are_stored_once() {
         let chunk = Chunk { seq, clocks: vec![seq as i64 * SECOND; 1000].into(), ..Chunk::default() };
         let ports = TYPES.iter().map(|name| rows(&records, name.chars().next().unwrap())).collect();
         assert!(operator.apply(&Arc::new(chunk), ports, &context).is_none());
-        let runs = &mut operator.operator.engine.store.runs;
+        let runs = &mut operator.operator.detector.store.runs;
         let (partition, _) = runs.take_changed(&mut SnapshotWriter::default())[0];
         let of = runs.partition(partition);
         (of.runs, of.captured, runs.of_partition(partition).count())
@@ -189,7 +189,7 @@ fn equivalent_runs_share_one_leader() {
     let ports = TYPES.iter().map(|name| rows(&records, name.chars().next().unwrap())).collect();
     assert!(operator.apply(&Arc::new(chunk), ports, &context).is_none());
     assert_eq!(
-        (operator.operator.engine.store.runs.open(), operator.operator.engine.store.runs.leaders().count()),
+        (operator.operator.detector.store.runs.open(), operator.operator.detector.store.runs.leaders().count()),
         (1000, 1)
     );
 }
@@ -220,7 +220,7 @@ fn leaders_of_counts_and_groups_do_not_grow_with_the_runs() {
         let chunk = Chunk { clocks: vec![SECOND; records.len()].into(), ..Chunk::default() };
         let ports = TYPES.iter().map(|name| rows(&records, name.chars().next().unwrap())).collect();
         assert!(operator.apply(&Arc::new(chunk), ports, &context).is_none());
-        let runs = &operator.operator.engine.store.runs;
+        let runs = &operator.operator.detector.store.runs;
         let open = runs.open();
         let leaders = runs.leaders().count();
         assert!(open > 900 && leaders < 30, "{leaders} of {open}: {pattern:?}");

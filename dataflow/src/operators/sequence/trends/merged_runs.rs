@@ -1,7 +1,7 @@
 //! Merges runs that no later event can distinguish, and applies events to them.
 
 use super::super::automaton::{Automaton, Candidate};
-use super::super::engine::IncomingRecord;
+use super::super::detector::IncomingRecord;
 use super::super::predicate::SequenceInterpreter;
 use super::super::run_view::EventRow;
 use super::tally::{StepEvent, Tally};

@@ -8,7 +8,7 @@ mod merged_runs;
 mod tally;
 
 use super::automaton::{Automaton, CaptureTarget, StepMatcher};
-use super::engine::{IncomingRecord, arrival_of};
+use super::detector::{IncomingRecord, arrival_of};
 use super::matches::{MatchItems, MatchPosition};
 use super::predicate::SequenceInterpreter;
 use super::reached;
@@ -61,7 +61,7 @@ impl KeyTrends {
     }
 }
 
-pub struct TrendEngine {
+pub struct TrendDetector {
     plan: Arc<TrendPlan>,
     pub keys: ExpiringKeys<KeyTrends>,
     /// The keys with trends in each window, by window end.
@@ -70,7 +70,7 @@ pub struct TrendEngine {
 }
 
 heap_size!(KeyTrends { key, cohorts, windows });
-heap_size!(TrendEngine { keys, due });
+heap_size!(TrendDetector { keys, due });
 
 struct TrendPlan {
     trends: Trends,
@@ -82,8 +82,8 @@ struct TrendPlan {
     slots: Vec<(bool, bool, bool)>,
 }
 
-impl TrendEngine {
-    pub fn new(sequence: &Sequence, trends: &Trends, automaton: &Automaton) -> TrendEngine {
+impl TrendDetector {
+    pub fn new(sequence: &Sequence, trends: &Trends, automaton: &Automaton) -> TrendDetector {
         let is_first = |slot: u32| {
             sequence
                 .alternatives
@@ -102,7 +102,7 @@ impl TrendEngine {
             .zip(&sequence.slots)
             .map(|(slot, of)| (!of.columns.is_empty() || is_read(slot), of.whole, is_first(slot)))
             .collect();
-        TrendEngine {
+        TrendDetector {
             keys: ExpiringKeys::new(Some(within.max(trends.size).saturating_add(1))),
             plan: Arc::new(TrendPlan {
                 trends: trends.clone(),

@@ -9,11 +9,11 @@ mod reader;
 use bytes::Bytes;
 pub(crate) use partitions::{FilePartitions, KeyType, LoggedValue, is_null_folder, key_folders};
 use rarog_connectors::file_input::{ColumnarFormat, Packing};
+use rarog_dataflow::text::ColumnarRows;
 #[cfg(feature = "parquet")]
 use reader::ColumnarReader;
 #[cfg(feature = "parquet")]
 pub use reader::DataFrame;
-use rarog_dataflow::text::ColumnarRows;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
