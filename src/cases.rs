@@ -2,7 +2,7 @@
 //!
 //! A case is a directory, whose layout `rarog test --help` describes.
 
-use crate::args::{CaseOptions, ConnectorArgs, ReplayArgs, TestArgs};
+use crate::args::{CaseOptions, ConnectorArgs, ConstantArgs, ReplayArgs, TestArgs};
 use crate::failure::Failure;
 use crate::program;
 use crate::terminal::{Document, Style, print, unified};
@@ -60,13 +60,20 @@ fn cannot_run(folder: &Path, reason: &str) -> Failure {
 }
 
 fn check(case: &Case, connectors: &ConnectorArgs, bless: bool) -> CaseOutcome {
-    case.check(|input| run(case, &case.program(), input, connectors), bless)
+    case.check(|input| run(case, &case.program(), input, connectors, &ConstantArgs::default()), bless)
 }
 
 /// Runs a program on the input of a case, with its options.
-fn run(case: &Case, program: &Path, input: &Path, connectors: &ConnectorArgs) -> Result<CaseOutput, String> {
-    let CaseOptions { files } = options(case.folder(), input)?;
-    run_on(program, input, &lookup(connectors), &|plan, inputs| {
+fn run(
+    case: &Case,
+    program: &Path,
+    input: &Path,
+    connectors: &ConnectorArgs,
+    given: &ConstantArgs,
+) -> Result<CaseOutput, String> {
+    let CaseOptions { files, constants } = options(case.folder(), input)?;
+    let constants = constants.values().into_iter().chain(given.values()).collect();
+    run_on(program, input, &lookup(connectors), constants, &|plan, inputs| {
         let program_folder = inputs.program_folder.take();
         *inputs = files.inputs_of(plan)?;
         inputs.program_folder = program_folder;
@@ -142,9 +149,11 @@ pub fn replay(args: &ReplayArgs) -> Result<bool, Failure> {
     let input = case.input().ok_or_else(|| {
         Failure::usage(format!("{} has no input.jsonl and no input.evt to replay", args.case.display()))
     })?;
-    let output_of = |program: &Path| run(&case, program, &input, &args.connectors).map_err(Failure::failed);
-    let before = output_of(&case.program())?;
-    let after = output_of(&args.against)?;
+    let output_of = |program: &Path, given: &ConstantArgs| {
+        run(&case, program, &input, &args.connectors, given).map_err(Failure::failed)
+    };
+    let before = output_of(&case.program(), &ConstantArgs::default())?;
+    let after = output_of(&args.against, &args.constants)?;
     for note in after.log.lines().filter(|line| line.contains(NO_RECORDED_STATE)) {
         say_line!("rarog replay: {note}");
     }

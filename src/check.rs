@@ -1,11 +1,14 @@
 //! The commands that need only the compiler: `check`, `fmt`, `explain` and `graph`.
 
-use crate::args::{CheckArgs, ConnectorArgs, DiagnosticFormat, ExplainArgs, FmtArgs, GraphArgs, GraphFormat};
+use crate::args::{
+    CheckArgs, ConnectorArgs, ConstantArgs, DiagnosticFormat, ExplainArgs, FmtArgs, GraphArgs, GraphFormat,
+};
 use crate::failure::exit_code;
+use crate::program::Environment;
 use crate::{client, diagnostic_codes, exit, files, program, stdout};
 use rarog_lang::diagnostic::Severity;
 use rarog_lang::graph;
-use rarog_lang::plan::{Connector, Plan};
+use rarog_lang::plan::Plan;
 use rarog_lang::render::{SourceText, render_json};
 use rarog_model::redaction::without_passwords;
 use rarog_server::connector_kinds;
@@ -20,16 +23,14 @@ pub fn check(args: &CheckArgs) -> ExitCode {
     let mut warnings = 0;
     let mut plans = Vec::new();
     let mut codes = Vec::new();
-    let (programs, given) =
-        match program::connector_overrides(&args.connectors).and_then(|given| Ok((programs(args)?, given))) {
-            Ok(read) => read,
-            Err(message) => {
-                say_line!("rarog: {message}");
-                return ExitCode::from(exit::USAGE);
-            }
-        };
-    for (path, registered) in &programs {
-        let compiled = match program::compile_with(path, registered, &given) {
+    let mut declared = Vec::new();
+    let environment = program::environment(&args.connectors, &args.constants);
+    let programs = match environment.and_then(|given| programs(args, &given).map_err(program::usage)) {
+        Ok(programs) => programs,
+        Err(code) => return code,
+    };
+    for (path, environment) in &programs {
+        let compiled = match program::compile_with(path, environment) {
             Ok(mut compiled) => {
                 compiled.diagnostics.extend(compiled.plan.iter().flat_map(rarog_runtime::wiring::ends::problems));
                 compiled.diagnostics.sort_by_key(|diagnostic| diagnostic.span);
@@ -53,12 +54,16 @@ pub fn check(args: &CheckArgs) -> ExitCode {
                 stdout::print(&without_passwords(&render_json(&compiled.diagnostics, &compiled.sources)))
             }
         }
+        declared.extend(compiled.constants);
         plans.extend(compiled.plan.or(compiled.draft));
     }
     // The connectors of a program that failed to compile are unknown.
     let known = program::check_connectors(&args.connectors, &plans.iter().collect::<Vec<_>>());
     if let (Err(message), true) = (known, plans.len() == programs.len()) {
         say_line!("rarog check: {message}");
+        code = exit::USAGE;
+    }
+    if plans.len() == programs.len() && program::check_constants(&args.constants, &declared).is_err() {
         code = exit::USAGE;
     }
     if let (DiagnosticFormat::Human, Some((_, code))) =
@@ -73,14 +78,14 @@ pub fn check(args: &CheckArgs) -> ExitCode {
     ExitCode::from(if errors > 0 { code.max(exit::FAILED) } else { code })
 }
 
-/// Returns the given programs and those in the given directories, each with its group's connectors.
-fn programs(args: &CheckArgs) -> Result<Vec<(PathBuf, Vec<Connector>)>, String> {
+/// Returns the given programs and those in the given directories, each with its group's connectors and constants.
+fn programs(args: &CheckArgs, given: &Environment) -> Result<Vec<(PathBuf, Environment)>, String> {
     let mut programs = Vec::new();
     for path in &args.programs {
         if path.is_dir() {
-            programs.extend(client::programs_in(path).map_err(|failure| failure.message)?);
+            programs.extend(client::programs_in(path, given).map_err(|failure| failure.message)?);
         } else {
-            programs.push((path.clone(), Vec::new()));
+            programs.push((path.clone(), given.clone()));
         }
     }
     Ok(programs)
@@ -135,7 +140,7 @@ pub fn explain(args: &ExplainArgs) -> ExitCode {
     if let Some(code) = args.program.to_str().filter(|word| diagnostic_codes::is_code(word) && !args.program.exists()) {
         return exit_code("explain", diagnostic_codes::explain(code).map(|text| stdout::print(&text)));
     }
-    with_draft(&args.program, &args.connectors, |plan| {
+    with_draft(&args.program, &args.connectors, &args.constants, |plan| {
         let mut text = rarog_lang::explain::explain(plan, connector_kinds::all());
         let sections = [
             ("Costs", rarog_dataflow::operators::costs::notes(plan)),
@@ -160,6 +165,7 @@ pub fn graph(args: &GraphArgs) -> ExitCode {
     with_draft(
         &args.program,
         &args.connectors,
+        &args.constants,
         match args.output_format() {
             GraphFormat::Ascii => graph::graph_ascii,
             GraphFormat::Dot => |plan: &Plan| graph::drawing(plan).dot(),
@@ -171,8 +177,14 @@ pub fn graph(args: &GraphArgs) -> ExitCode {
 }
 
 /// Prints a plan, with diagnostics on stderr. A plan that this build cannot run yet is still printed, with exit code 1.
-fn with_draft(path: &Path, connectors: &ConnectorArgs, show: impl Fn(&Plan) -> String) -> ExitCode {
-    let compiled = match program::front_end(path, connectors) {
+fn with_draft(
+    path: &Path,
+    connectors: &ConnectorArgs,
+    constants: &ConstantArgs,
+    show: impl Fn(&Plan) -> String,
+) -> ExitCode {
+    let environment = program::environment(connectors, constants);
+    let compiled = match environment.and_then(|given| program::compile_with(path, &given).map_err(program::usage)) {
         Ok(compiled) => compiled,
         Err(code) => return code,
     };
@@ -181,6 +193,9 @@ fn with_draft(path: &Path, connectors: &ConnectorArgs, show: impl Fn(&Plan) -> S
         if let Err(message) = program::check_connectors(connectors, &[plan]) {
             say_line!("rarog: {message}");
             return ExitCode::from(exit::USAGE);
+        }
+        if let Err(code) = program::check_constants(constants, &compiled.constants) {
+            return code;
         }
         stdout::print(&show(plan));
     }

@@ -1,25 +1,33 @@
 //! Compiles program files: applies command-line connectors and prints diagnostics.
 
-use crate::args::ConnectorArgs;
+use crate::args::{ConnectorArgs, ConstantArgs};
 use crate::{exit, files};
 use rarog_engine::sources::with_imports;
-pub use rarog_engine::sources::{Imports, embedded, embedded_as, render_diagnostics};
-use rarog_lang::check::ConnectorOverride;
+pub use rarog_engine::sources::{Environment, Imports, embedded, embedded_as, render_diagnostics};
 use rarog_lang::check::suggestion::nearest;
 use rarog_lang::compile::Compiled;
+use rarog_lang::compile::constants::check_names;
 use rarog_lang::diagnostic::Diagnostic;
-use rarog_lang::plan::{Connector, Plan};
+use rarog_lang::plan::Plan;
 use rarog_runtime::wiring::ends;
 pub use rarog_server::connector_urls::{connector, connector_of_url, override_of};
 use std::path::Path;
 use std::process::ExitCode;
 use std::sync::Arc;
 
-/// Compiles a program and returns its plan and source, with diagnostics on stderr. `live` means that its connectors
-/// will be opened.
-pub fn compile(program: &Path, connectors: &ConnectorArgs, live: bool) -> Result<(Plan, Arc<str>), ExitCode> {
-    let mut compiled = front_end(program, connectors)?;
-    let text = compiled.sources.first().map(|source| source.text.as_str().into()).unwrap_or_default();
+/// A program that has compiled.
+pub struct CompiledFile {
+    pub plan: Plan,
+    pub source: Arc<str>,
+    /// The names of its constants.
+    pub constants: Vec<Arc<str>>,
+}
+
+/// Compiles a program, with diagnostics on stderr. `live` means that its connectors will be opened.
+pub fn compile(program: &Path, environment: &Environment, live: bool) -> Result<CompiledFile, ExitCode> {
+    let mut compiled = compile_with(program, environment).map_err(usage)?;
+    let constants = std::mem::take(&mut compiled.constants);
+    let source = compiled.sources.first().map(|source| source.text.as_str().into()).unwrap_or_default();
     let tolerated: Vec<Diagnostic> = compiled.plan.iter().filter(|_| live).flat_map(ends::tolerated).collect();
     if !tolerated.is_empty() {
         compiled.plan = None;
@@ -27,7 +35,7 @@ pub fn compile(program: &Path, connectors: &ConnectorArgs, live: bool) -> Result
         compiled.diagnostics.sort_by_key(|diagnostic| diagnostic.span);
     }
     keep_first(&mut compiled.diagnostics, "W0504");
-    Ok((plan(compiled)?, text))
+    Ok(CompiledFile { plan: plan(compiled)?, source, constants })
 }
 
 /// Keeps only the first diagnostic with this code. A run reports it once, while `check` shows every occurrence.
@@ -39,7 +47,7 @@ fn keep_first(diagnostics: &mut Vec<Diagnostic>, code: &str) {
 /// Compiles a text; diagnostics go to stderr.
 #[cfg(feature = "demo")]
 pub fn compile_text(name: &str, text: &str, connectors: &ConnectorArgs) -> Result<Plan, ExitCode> {
-    plan(front_end_on_text(name.into(), text, connectors)?)
+    plan(with_imports(name.into(), text, &environment(connectors, &ConstantArgs::default())?))
 }
 
 fn plan(compiled: Compiled) -> Result<Plan, ExitCode> {
@@ -49,15 +57,10 @@ fn plan(compiled: Compiled) -> Result<Plan, ExitCode> {
     compiled.plan.ok_or(ExitCode::from(exit::FAILED))
 }
 
-/// Runs the front end and reports read errors on stderr.
-pub fn front_end(program: &Path, connectors: &ConnectorArgs) -> Result<Compiled, ExitCode> {
-    let text = files::read_program(program).map_err(usage)?;
-    front_end_on_text(display_name(program), &text, connectors)
-}
-
-/// Parses the `--connector` options.
-pub fn connector_overrides(connectors: &ConnectorArgs) -> Result<Vec<ConnectorOverride>, String> {
-    connectors.urls.iter().map(|text| override_of(text)).collect()
+/// Parses `--connector` and `--set`, and reports errors on stderr.
+pub fn environment(connectors: &ConnectorArgs, constants: &ConstantArgs) -> Result<Environment, ExitCode> {
+    let given = connectors.urls.iter().map(|text| override_of(text)).collect::<Result<_, _>>().map_err(usage)?;
+    Ok(Environment { given, constants: constants.values(), registered: Vec::new() })
 }
 
 /// Returns a program's name for messages.
@@ -65,13 +68,14 @@ pub fn display_name(program: &Path) -> String {
     if files::is_stdin(program) { "<stdin>".to_string() } else { program.display().to_string() }
 }
 
-/// Runs the front end on a file, with connectors that are registered where it will run, and those of the command line.
-pub fn compile_with(program: &Path, registered: &[Connector], given: &[ConnectorOverride]) -> Result<Compiled, String> {
-    Ok(with_imports(display_name(program), &files::read_program(program)?, registered, given))
+/// Runs the front end on a file.
+pub fn compile_with(program: &Path, environment: &Environment) -> Result<Compiled, String> {
+    Ok(with_imports(display_name(program), &files::read_program(program)?, environment))
 }
 
-fn front_end_on_text(name: String, text: &str, connectors: &ConnectorArgs) -> Result<Compiled, ExitCode> {
-    Ok(with_imports(name, text, &[], &connector_overrides(connectors).map_err(usage)?))
+/// Checks that each `--set` option names one of the `declared` constants, and reports an error on stderr.
+pub fn check_constants(given: &ConstantArgs, declared: &[Arc<str>]) -> Result<(), ExitCode> {
+    check_names(&given.values(), declared).map_err(|cause| usage(format!("--set: {cause}")))
 }
 
 /// Checks that each `--connector` option names a connector of one of the programs.
@@ -87,7 +91,7 @@ pub fn check_connectors(connectors: &ConnectorArgs, plans: &[&Plan]) -> Result<(
     Err(format!("--connector {name}: the program has no connector of this name; {hint}"))
 }
 
-fn usage(message: String) -> ExitCode {
+pub fn usage(message: String) -> ExitCode {
     say_line!("rarog: {message}");
     ExitCode::from(exit::USAGE)
 }

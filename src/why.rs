@@ -30,8 +30,12 @@ pub fn main(args: &WhyArgs) -> ExitCode {
     } else if files::is_stdin(path) && input.paths().any(files::is_stdin) {
         Err(Failure::usage("only one input can be read from standard input; put the other into a file"))
     } else {
-        match program::compile(path, &ConnectorArgs::default(), false) {
-            Ok((plan, _)) => of_files(args, plan, &query),
+        let compiled = program::environment(&ConnectorArgs::default(), &args.constants).and_then(|environment| {
+            let compiled = program::compile(path, &environment, false)?;
+            program::check_constants(&args.constants, &compiled.constants).map(|()| compiled.plan)
+        });
+        match compiled {
+            Ok(plan) => of_files(args, plan, &query),
             Err(code) => return code,
         }
     };
@@ -44,6 +48,8 @@ fn of_pipeline(args: &WhyArgs, query: &WhyQuery) -> Result<Explanation, Failure>
         Err(Failure::usage("a program needs events: add --input FILE, or name a running pipeline"))
     } else if input.sort || input.time_zone.is_some() || input.end.is_some() || input.event.is_some() {
         Err(Failure::usage("--sort, --time-zone, --end and --event apply only to --input"))
+    } else if !args.constants.assignments.is_empty() {
+        Err(Failure::usage("--set applies only to a program with --input"))
     } else {
         with_run_fallback(|cluster| explain_pipeline(cluster, &args.subject, query), &args.cluster)
     }

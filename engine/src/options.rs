@@ -3,6 +3,7 @@
 use crate::imports::{Imports, embedded};
 use rarog_dataflow::codec;
 use rarog_lang::check::ConnectorOverride;
+use rarog_lang::compile::constants::Constants;
 use rarog_lang::compile::{CompileOptions, Compiled, compile};
 use rarog_lang::connector_kind::KINDS;
 use rarog_lang::embedded::EmbeddedFile;
@@ -19,6 +20,7 @@ pub struct Options {
     directory: Option<PathBuf>,
     files: BTreeMap<String, Vec<u8>>,
     pub(crate) connectors: Vec<Connector>,
+    pub(crate) constants: Constants,
 }
 
 impl Options {
@@ -51,6 +53,23 @@ impl Options {
         self
     }
 
+    /// Gives a constant of the program another value of its type. A duration or a timestamp is a string, such as `"5m"`.
+    ///
+    /// ```
+    /// use rarog_engine::{Options, Program};
+    ///
+    /// let text = "const LIMIT = 50\nstream Hot = Reading .where(celsius > LIMIT) .emit(celsius)";
+    /// let program = Program::compile(text, &Options::new().constant("LIMIT", 30))?;
+    /// let output = program.session().start()?.push_json("Reading", r#"{"celsius": 40}"#)?;
+    /// assert_eq!(output.result_count(), 1);
+    /// assert!(Program::compile(text, &Options::new().constant("LIMT", 30)).is_err());
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    pub fn constant(mut self, name: impl Into<String>, value: impl Into<serde_json::Value>) -> Options {
+        self.constants.insert(name.into(), value.into());
+        self
+    }
+
     pub(crate) fn compile(&self, text: &str, registered: &[Connector], overrides: &[ConnectorOverride]) -> Compiled {
         let name = self.name.as_deref().unwrap_or("program.vpl");
         let name = self.directory.clone().unwrap_or_default().join(name).display().to_string();
@@ -76,6 +95,7 @@ impl Options {
             connector_kinds: KINDS,
             codecs: codec::infos(),
             files: Some(&read_embedded),
+            constants: Some(&self.constants),
         };
         compile(text, &options)
     }

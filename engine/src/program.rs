@@ -3,7 +3,7 @@
 use crate::sources::render_diagnostics;
 use crate::{Options, SessionBuilder};
 use rarog_lang::check::suggestion::unknown_name;
-use rarog_lang::compile::Compiled;
+use rarog_lang::compile::{Compiled, constants};
 use rarog_lang::connector_kind::KINDS;
 use rarog_lang::diagnostic;
 use rarog_lang::plan::Plan;
@@ -23,11 +23,17 @@ pub struct Program {
 impl Program {
     /// Compiles a program, or returns all its errors.
     pub fn compile(text: impl AsRef<str>, options: &Options) -> Result<Program, CompileError> {
-        let Compiled { plan, mut diagnostics, sources, .. } = options.compile(text.as_ref(), &options.connectors, &[]);
+        let Compiled { plan, mut diagnostics, sources, constants, .. } =
+            options.compile(text.as_ref(), &options.connectors, &[]);
         let kinds = || KINDS.iter().map(|kind| kind.name);
         for connector in options.connectors.iter().filter(|of| kinds().all(|kind| *kind != *of.kind)) {
             let message = format!("Options::connector: {}", unknown_name("connector kind", &connector.kind, kinds()));
             diagnostics.push(diagnostic::Diagnostic::new("E0204", Span::default(), message));
+        }
+        if plan.is_some()
+            && let Err(message) = constants::check_names(&options.constants, &constants)
+        {
+            diagnostics.push(diagnostic::Diagnostic::new("E0207", Span::default(), message));
         }
         let diagnostics: Vec<_> = diagnostics.iter().map(|found| Diagnostic::new(found, &sources)).collect();
         match plan.filter(|_| !diagnostics.iter().any(Diagnostic::is_error)) {

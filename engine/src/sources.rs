@@ -5,6 +5,7 @@ pub use crate::imports::{Imports, embedded, embedded_as, read_file, read_text};
 use crate::Options;
 use rarog_lang::check::ConnectorOverride;
 use rarog_lang::compile::Compiled;
+use rarog_lang::compile::constants::Constants;
 use rarog_lang::diagnostic::Diagnostic;
 use rarog_lang::plan::{Connector, Plan};
 use rarog_lang::redaction::without_passwords;
@@ -13,13 +14,25 @@ use rarog_lang::time_zone;
 use std::path::Path;
 use std::sync::Arc;
 
-/// Compiles the text of the file `name`.
-pub fn with_imports(name: String, text: &str, registered: &[Connector], given: &[ConnectorOverride]) -> Compiled {
-    Options::new().name(name).directory("").compile(text, registered, given)
+/// What a program gets from outside of its files.
+#[derive(Clone, Default)]
+pub struct Environment {
+    /// The connectors of the cluster or the group where it will run.
+    pub registered: Vec<Connector>,
+    /// Those of the command line.
+    pub given: Vec<ConnectorOverride>,
+    pub constants: Constants,
 }
 
-pub fn compile_file(path: &Path, given: &[ConnectorOverride]) -> Result<Compiled, String> {
-    Ok(with_imports(path.display().to_string(), &read_file(path)?, &[], given))
+/// Compiles the text of the file `name`.
+pub fn with_imports(name: String, text: &str, environment: &Environment) -> Compiled {
+    let mut options = Options::new().name(name).directory("");
+    options.constants.clone_from(&environment.constants);
+    options.compile(text, &environment.registered, &environment.given)
+}
+
+pub fn compile_file(path: &Path, environment: &Environment) -> Result<Compiled, String> {
+    Ok(with_imports(path.display().to_string(), &read_file(path)?, environment))
 }
 
 /// Renders diagnostics, redacting passwords in any URLs that they quote.

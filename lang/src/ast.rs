@@ -146,6 +146,8 @@ pub struct Let {
     /// The type annotation.
     pub ty: Option<TypeExpr>,
     pub value: AstExpr,
+    /// The span of the value, with any parentheses.
+    pub written: Span,
 }
 
 /// `fn ID(params) [-> T] body`

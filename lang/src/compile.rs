@@ -8,6 +8,7 @@
 //! assert!(compiled.plan.is_none());
 //! ```
 
+pub mod constants;
 pub(crate) mod import;
 
 use crate::check::problems::Problems;
@@ -19,6 +20,8 @@ use crate::embedded::EmbeddedFile;
 use crate::plan::{Connector, Plan};
 use crate::render::SourceText;
 use crate::span::Span;
+use constants::Constants;
+use std::sync::Arc;
 
 /// Callback that reads an import. It takes the name of the importing file and the path as written, and returns the
 /// display name and text of the imported file, or an error message. Equal display names denote the same file.
@@ -44,6 +47,8 @@ pub struct CompileOptions<'o> {
     pub codecs: &'o [CodecInfo],
     /// Reads schemas and models. With `None`, they must be inline.
     pub files: Option<ReadEmbedded<'o>>,
+    /// Replace the values of the program's constants. Those that it does not declare are ignored.
+    pub constants: Option<&'o Constants>,
 }
 
 /// The result of a compilation.
@@ -57,18 +62,28 @@ pub struct Compiled {
     pub diagnostics: Vec<Diagnostic>,
     /// The source files that the diagnostics' spans refer to, indexed by file number.
     pub sources: Vec<SourceText>,
+    /// The names of its constants.
+    pub constants: Vec<Arc<str>>,
 }
 
 /// Compiles a program.
 pub fn compile(text: &str, options: &CompileOptions) -> Compiled {
     let mut loaded = import::load(text, options);
-    let sources = std::mem::take(&mut loaded.sources);
-    // Lexer and parser errors stop compilation. Other load errors do not.
-    if loaded.diagnostics.iter().any(|problem| problem.code.starts_with("E01") || problem.code.starts_with("E09")) {
+    let constants = constants::names(&loaded);
+    if loaded.syntax_error().is_some() {
         let mut diagnostics = loaded.diagnostics;
         diagnostics.sort_by_key(|problem| problem.span);
-        return Compiled { plan: None, draft: None, diagnostics, sources };
+        return Compiled { plan: None, draft: None, diagnostics, sources: loaded.sources, constants };
     }
+    if let Some(given) = options.constants
+        && constants.iter().any(|name| given.contains_key(&**name))
+    {
+        match constants::rewrite(&loaded, given) {
+            Ok(texts) => return compile_rewritten(&loaded.sources, &texts, options),
+            Err(problem) => loaded.diagnostics.push(*problem),
+        }
+    }
+    let sources = std::mem::take(&mut loaded.sources);
     let (mut plan, problems) = check_loaded(&loaded, &sources, options, Problems::default());
     let diagnostics = problems.finish();
     let errors = || diagnostics.iter().filter(|problem| problem.severity == Severity::Error);
@@ -78,7 +93,18 @@ pub fn compile(text: &str, options: &CompileOptions) -> Compiled {
         plan.written = crate::written::operators(&plan, &loaded.items(), &sources);
     }
     let (plan, draft) = if is_runnable { (Some(plan), None) } else { (None, is_valid.then_some(plan)) };
-    Compiled { plan, draft, diagnostics, sources }
+    Compiled { plan, draft, diagnostics, sources, constants }
+}
+
+/// Compiles a program with other texts for its files.
+fn compile_rewritten(sources: &[SourceText], texts: &[String], options: &CompileOptions) -> Compiled {
+    let read = |importing: &str, path: &str| {
+        let (name, text) = options.imports.expect("it is called only if set")(importing, path)?;
+        let rewritten = sources.iter().position(|source| source.name == name);
+        Ok((name, rewritten.map_or(text, |file| texts[file].clone())))
+    };
+    let imports = if options.imports.is_some() { Some(&read as ReadImport) } else { None };
+    compile(&texts[0], &CompileOptions { imports, constants: None, ..options.clone() })
 }
 
 pub(crate) fn check_loaded(

@@ -106,3 +106,17 @@ class Encoder:
     def _time(self, text: str, *, has_zone: bool) -> dict[str, str]:
         self.zones.add("UTC" if has_zone else None)
         return {"@rarog:time" if has_zone else "@rarog:local": text}
+
+
+def constants_json(constants: Mapping[str, Any]) -> str:
+    """Encodes the values of constants, whose times and durations are literals in strings."""
+    encoder = Encoder()
+
+    def literal(value: Any) -> Any:
+        converted = encoder._convert(value)
+        is_marked = isinstance(converted, dict) and not isinstance(value, Mapping) and len(converted) == 1
+        if is_marked and (mark := next(iter(converted))).startswith("@rarog:"):
+            return converted[mark]
+        return float(value) if isinstance(value, Decimal) else converted
+
+    return json.dumps(dict(constants), allow_nan=False, default=literal)

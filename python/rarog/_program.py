@@ -12,7 +12,7 @@ from . import _native
 from ._display import parse_zone
 from ._errors import Diagnostic, InputError, RarogWarning
 from ._inputs import Events, Input, Responses, Rows, Run, event_inputs, pushed_inputs, servers
-from ._json import is_missing, utc_text
+from ._json import constants_json, is_missing, utc_text
 from ._results import Results
 
 # Only in `Program.warnings`, because most programs in a notebook have it.
@@ -25,6 +25,7 @@ class Source:
     name: str
     directory: Path
     connectors: dict[str, str]
+    constants: str
 
 
 def compile(
@@ -32,6 +33,7 @@ def compile(
     *,
     directory: str | os.PathLike[str] | None = None,
     connectors: Mapping[str, str] | None = None,
+    constants: Mapping[str, Any] | None = None,
     time_zone: str | None = None,
 ) -> "Program":
     """Compiles the text of a program, or its file.
@@ -40,10 +42,11 @@ def compile(
         program: VPL, or the path of a `.vpl` file.
         directory: Where imports, models and schemas are. By default, that of the file, or the current one.
         connectors: The kinds of the connectors that a cluster provides, by name: `{"broker": "mqtt"}`.
+        constants: Other values for constants of the program, each of its type: `{"LIMIT": 30}`.
         time_zone: The zone of times without one, unless a `.from` sets it. Strings need it; other times default to UTC.
 
     Raises:
-        CompileError: The program has errors.
+        CompileError: The program has errors, or a constant is unknown or has another type.
     """
     path = Path("program.vpl")
     if isinstance(program, str) and not (program.endswith(".vpl") and "\n" not in program and "=" not in program):
@@ -52,7 +55,8 @@ def compile(
         path = Path(program).expanduser()
         text = path.read_text(encoding="utf-8")
     folder = Path(path.parent if directory is None else directory).expanduser().absolute()
-    compiled = Program(Source(text, path.name, folder, dict(connectors or {})), time_zone)
+    source = Source(text, path.name, folder, dict(connectors or {}), constants_json(constants or {}))
+    compiled = Program(source, time_zone)
     for diagnostic in compiled.warnings:
         if diagnostic.code != _UNDECLARED_EVENT:
             warnings.warn(str(diagnostic), RarogWarning, stacklevel=2)

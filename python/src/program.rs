@@ -3,6 +3,7 @@
 use crate::blocking::{Interrupt, exception, wait_for};
 use crate::inputs::{Input, Servers};
 use crate::results::Output;
+use pyo3::exceptions::PyValueError;
 use pyo3::import_exception;
 use pyo3::prelude::*;
 use rarog_engine::offline::{OfflineRun, WhyQuery, deserialize_results, with_time_zone};
@@ -23,6 +24,8 @@ struct Source {
     name: String,
     directory: PathBuf,
     connectors: BTreeMap<String, String>,
+    /// A JSON object.
+    constants: String,
 }
 
 #[derive(FromPyObject)]
@@ -73,6 +76,11 @@ impl Program {
         let mut options = Options::new().name(source.name).directory(source.directory);
         for (name, kind) in &source.connectors {
             options = options.connector(name, kind);
+        }
+        let constants: BTreeMap<String, serde_json::Value> =
+            serde_json::from_str(&source.constants).map_err(|error| PyValueError::new_err(error.to_string()))?;
+        for (name, value) in constants {
+            options = options.constant(name, value);
         }
         let compiled =
             wait_for(py, &Interrupt::default(), move || rarog_engine::Program::compile(source.text, &options))?;

@@ -212,3 +212,19 @@ stream As = A .from(log, format: "text", timestamp: value[0:10]) .emit(value)
 stream Bs = B .emit(value)""")
     results = program.run({"A": tmp_path / "a.log", "B": tmp_path / "b.csv"})
     assert [(row["event_type"], row["value"]) for row in results] == [("Bs", "down"), ("As", "1769846401 up")]
+
+
+def test_constants_take_values_of_their_type() -> None:
+    program = """
+const SIZE = 10s
+const LEAST = 0.5
+const USERS = ["u0"]
+stream Counts = Click .where(user in USERS) .window(SIZE) .aggregate(n: count()) .having(n > LEAST) .emit(n)
+"""
+    constants = {"SIZE": pd.Timedelta(seconds=4), "LEAST": pd.Series([2]).iloc[0], "USERS": ("u0", "u1")}
+    compiled = rarog.compile(program, constants=constants)
+    assert [row["n"] for row in compiled.run(clicks(range(10)))["Counts"]] == [4, 4]
+    with pytest.raises(rarog.CompileError, match="did you mean SIZE"):
+        rarog.compile(program, constants={"SIZ": timedelta(seconds=4)})
+    with pytest.raises(rarog.CompileError, match="cannot set LEAST"):
+        rarog.compile(program, constants={"LEAST": "1 + 1"})

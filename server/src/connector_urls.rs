@@ -83,7 +83,11 @@ mod tests {
     fn overridden(declaration: &str, url: &str) -> (String, Vec<(String, String)>) {
         let given = [override_of(&format!("c={url}")).expect("a connector")];
         let program = format!("connector c = {declaration}\nstream S = E .from(c)\n    .emit()\n");
-        let compiled = with_imports("program".into(), &program, &[], &given);
+        let compiled = with_imports(
+            "program".into(),
+            &program,
+            &rarog_engine::sources::Environment { given: given.into(), ..Default::default() },
+        );
         let plan = compiled.plan.unwrap_or_else(|| panic!("{:?}", compiled.diagnostics));
         let [connector] = &plan.connectors[..] else { panic!("{:?}", plan.connectors) };
         let params = connector.params.iter().map(|(name, value)| (name.to_string(), to_text(value).to_string()));

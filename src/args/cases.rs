@@ -1,5 +1,6 @@
 //! Arguments of `test` and `replay`, which run programs on recorded input without a broker.
 
+use super::constants::ConstantArgs;
 use super::run::{ConnectorArgs, FileInputArgs};
 use clap::{Args, Parser};
 use std::path::PathBuf;
@@ -38,12 +39,14 @@ pub struct TestArgs {
 pub struct CaseOptions {
     #[command(flatten)]
     pub files: FileInputArgs,
+    #[command(flatten)]
+    pub constants: ConstantArgs,
 }
 
 /// Arguments of `replay`.
 #[derive(Clone, Debug, Args)]
 #[command(
-    after_help = "Example:\n  rarog replay cases/hot --against new.vpl\n\nExit code 1 if the outputs differ. `rarog test --help` describes test cases; their expectations are ignored here."
+    after_help = "Example:\n  rarog replay cases/hot --against new.vpl\n\n--set applies to the program of --against. Exit code 1 if the outputs differ. `rarog test --help` describes test cases; their expectations are ignored here."
 )]
 pub struct ReplayArgs {
     /// Directory of the test case, with its program and input
@@ -52,6 +55,8 @@ pub struct ReplayArgs {
     /// Version of the program to compare against
     #[arg(long, value_name = "PROGRAM")]
     pub against: PathBuf,
+    #[command(flatten)]
+    pub constants: ConstantArgs,
     /// Print one JSON object with a "schema" field
     #[arg(long)]
     pub json: bool,

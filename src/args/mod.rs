@@ -5,6 +5,7 @@ mod client;
 mod cluster;
 mod command_groups;
 mod config;
+mod constants;
 mod durations;
 mod environment;
 mod input;
@@ -20,6 +21,7 @@ pub use cases::{CaseOptions, ReplayArgs, TestArgs};
 pub use client::*;
 pub use cluster::{CoordinatorArgs, LogFormat, TlsArgs, WorkerArgs};
 pub use config::{ConfigAction, ConfigArgs};
+pub use constants::ConstantArgs;
 pub use environment::{is_secret, variable_of};
 pub use look::LookArgs;
 pub use losses::LossArgs;
@@ -212,6 +214,8 @@ pub struct CheckArgs {
     pub format: DiagnosticFormat,
     #[command(flatten)]
     pub connectors: ConnectorArgs,
+    #[command(flatten)]
+    pub constants: ConstantArgs,
 }
 
 /// Arguments of `fmt`.
@@ -237,6 +241,8 @@ pub struct ExplainArgs {
     pub program: PathBuf,
     #[command(flatten)]
     pub connectors: ConnectorArgs,
+    #[command(flatten)]
+    pub constants: ConstantArgs,
 }
 
 /// Arguments of `lsp`.
@@ -296,6 +302,8 @@ pub struct GraphArgs {
     pub format: GraphFormat,
     #[command(flatten)]
     pub connectors: ConnectorArgs,
+    #[command(flatten)]
+    pub constants: ConstantArgs,
     #[command(flatten)]
     pub cluster: Cluster,
 }

@@ -1,5 +1,6 @@
 //! Arguments of `run` and of its Varpulis-compatible form, `simulate`.
 
+use super::constants::ConstantArgs;
 use super::durations::duration;
 use super::input::InputArg;
 use super::limits::LimitArgs;
@@ -160,6 +161,8 @@ pub struct RunArgs {
     pub processes: u8,
     #[command(flatten)]
     pub connectors: ConnectorArgs,
+    #[command(flatten)]
+    pub constants: ConstantArgs,
     /// Name that identifies the run to brokers [default: the program's file name without extension]
     #[arg(long, value_name = "N", conflicts_with = "input")]
     pub name: Option<String>,
@@ -369,6 +372,7 @@ impl From<SimulateArgs> for RunArgs {
             threads: args.workers,
             processes: 1,
             connectors: ConnectorArgs::default(),
+            constants: ConstantArgs::default(),
             name: None,
             forget: false,
             checkpoint_dir: None,

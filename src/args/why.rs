@@ -1,6 +1,7 @@
 //! Arguments of `why`.
 
 use super::client::Cluster;
+use super::constants::ConstantArgs;
 use super::run::FileInputArgs;
 use clap::{ArgGroup, Args};
 
@@ -42,6 +43,8 @@ pub struct WhyArgs {
     pub json: bool,
     #[command(flatten)]
     pub files: FileInputArgs,
+    #[command(flatten)]
+    pub constants: ConstantArgs,
     #[command(flatten)]
     pub cluster: Cluster,
 }

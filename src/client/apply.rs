@@ -25,7 +25,7 @@ pub fn apply(args: &ApplyArgs) -> Result<(), Failure> {
     if args.emit.is_some() {
         return super::emit::kubernetes(args);
     }
-    let mut projects = project::read(args.files.all())?;
+    let mut projects = project::read(&args.files)?;
     let cluster = &args.changing.cluster;
     let client = ClusterClient::of(cluster)?;
     if args.paused {
@@ -242,7 +242,11 @@ fn on_worker(client: &ClusterClient, projects: &[DeployGroup], args: LossArgs) -
                 client.change::<Value>(
                     Method::POST,
                     PIPELINES,
-                    Some(&json!(DeployRequest { name: name.into(), source: source.into() })),
+                    Some(&json!(DeployRequest {
+                        name: name.into(),
+                        source: source.into(),
+                        constants: Default::default()
+                    })),
                 )?;
                 "new"
             }

@@ -43,7 +43,7 @@ pub fn test(args: &TestConnectorArgs) -> Result<bool, Failure> {
 }
 
 fn declared(file: &Path, name: &str) -> Result<Connector, Failure> {
-    let compiled = program::compile_with(file, &[], &[]).map_err(Failure::usage)?;
+    let compiled = program::compile_with(file, &Default::default()).map_err(Failure::usage)?;
     let plan = compiled
         .plan
         .ok_or_else(|| Failure::usage(program::render_diagnostics(&compiled.diagnostics, &compiled.sources)))?;

@@ -9,6 +9,7 @@ use crate::failure::Failure;
 use crate::stdout;
 use axum::http::Method;
 use rarog_api::types::{DeployRequest, GroupView, LocalPipeline, PipelineDeployed, ProgramText};
+use rarog_lang::compile::constants::{self, Constants};
 use rarog_model::group_request::{GroupRequest, PipelineRequest, RequestedSettings};
 use rarog_model::settings::StateSetting;
 use serde_json::{Value, json};
@@ -16,7 +17,7 @@ use std::path::Path;
 
 pub fn deploy(args: &DeployArgs) -> Result<(), Failure> {
     let programs: Vec<&Path> = args.file.iter().chain(&args.programs).map(|path| path.as_path()).collect();
-    let sources = programs.iter().map(|path| project::source(path)).collect::<Result<Vec<_>, _>>()?;
+    let sources = sources(&programs, &args.constants.values())?;
     let names: Vec<String> = programs.iter().map(|path| project::name_of(path)).collect();
     let client = ClusterClient::of(&args.changing.cluster)?;
     if args.changing.cluster.server.is_some() {
@@ -45,6 +46,22 @@ pub fn deploy(args: &DeployArgs) -> Result<(), Failure> {
     Ok(())
 }
 
+/// Reads programs with their imports, and sets their constants.
+fn sources(programs: &[&Path], given: &Constants) -> Result<Vec<String>, Failure> {
+    let mut sources = Vec::new();
+    let mut declared = Vec::new();
+    for path in programs {
+        let mut source = project::source(path)?.into();
+        if !given.is_empty() {
+            let in_file = |cause| Failure::usage(format!("{}: {cause}", path.display()));
+            declared.extend(constants::set(&mut source, given).map_err(in_file)?);
+        }
+        sources.push(source.to_string());
+    }
+    project::check_given(given, &declared)?;
+    Ok(sources)
+}
+
 /// Builds the group of these programs. Settings that the options do not give keep their current values.
 fn request(
     args: &DeployArgs,
@@ -59,6 +76,7 @@ fn request(
         PipelineRequest {
             name: name.as_str().into(),
             source: source.into(),
+            constants: Constants::new(),
             worker_affinity: known.and_then(|it| it.worker_affinity.clone()),
             replicas: args.replicas.or(known.map(|it| it.replicas)).unwrap_or(1),
             partition_key: args.partition_key.clone().or_else(|| known?.partition_key.clone()),
@@ -72,7 +90,12 @@ fn request(
     };
     let mut routes = before.map(|group| group.routes.clone()).unwrap_or_default();
     routes.retain(|route| names.iter().any(|name| **name == *route.to_pipeline));
-    GroupRequest { name: group, pipelines: names.iter().zip(sources).map(pipeline).collect(), routes }
+    GroupRequest {
+        name: group,
+        pipelines: names.iter().zip(sources).map(pipeline).collect(),
+        routes,
+        constants: Constants::new(),
+    }
 }
 
 pub fn delete(args: &DeleteArgs) -> Result<(), Failure> {
@@ -98,7 +121,12 @@ pub fn delete(args: &DeleteArgs) -> Result<(), Failure> {
         return Ok(());
     }
     let group = names::group(&client, name)?;
-    let nothing = GroupRequest { name: group.name.clone(), pipelines: Vec::new(), routes: Vec::new() };
+    let nothing = GroupRequest {
+        name: group.name.clone(),
+        pipelines: Vec::new(),
+        routes: Vec::new(),
+        constants: Constants::new(),
+    };
     let diff = diff::of_request(&client, group.clone(), &nothing)?;
     client.change::<Value>(Method::DELETE, &format!("{GROUPS}/{}", group.id), None)?;
     diff.announce();
@@ -137,7 +165,7 @@ fn on_worker(args: &DeployArgs, client: &ClusterClient, names: &[String], source
             stdout::print(&format!("{id} {name} replaced\n"));
             continue;
         }
-        let body = json!(DeployRequest { name: name.clone(), source });
+        let body = json!(DeployRequest { name: name.clone(), source, constants: Constants::new() });
         let PipelineDeployed { id, name, status } = client.change(Method::POST, PIPELINES, Some(&body))?;
         stdout::print(&format!("{id} {name} {status}\n"));
     }

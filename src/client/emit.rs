@@ -31,7 +31,7 @@ fn connector(spec: ConnectorSpec, group: &str) -> ManifestConnector {
 pub(super) fn kubernetes(args: &ApplyArgs) -> Result<(), Failure> {
     let mut documents = String::new();
     for DeployGroup { group, connectors, .. } in
-        project::read_with(args.files.all(), &|name| Some(format!("{UNEXPANDED}{name}")))?
+        project::read_with(&args.files, &|name| Some(format!("{UNEXPANDED}{name}")))?
     {
         let name = group.name.clone();
         let is_allowed = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-';

@@ -36,8 +36,8 @@ fn canonical(path: &Path) -> PathBuf {
 
 fn group_connectors(path: &Path) -> Vec<Connector> {
     let folder = path.parent().filter(|folder| folder.join("group.toml").is_file());
-    let programs = folder.and_then(|folder| client::programs_in(folder).ok());
-    programs.into_iter().flatten().next().map(|(_, connectors)| connectors).unwrap_or_default()
+    let programs = folder.and_then(|folder| client::programs_in(folder, &Default::default()).ok());
+    programs.into_iter().flatten().next().map(|(_, environment)| environment.registered).unwrap_or_default()
 }
 
 impl Documents {
@@ -100,6 +100,7 @@ impl Documents {
             connector_kinds: connector_kinds::all(),
             codecs: codec::infos(),
             files: Some(&program::embedded),
+            constants: None,
         })
     }
 

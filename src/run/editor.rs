@@ -53,6 +53,7 @@ fn check_options(args: &RunArgs) -> Result<(), Failure> {
         ("--dead-letters", args.dead_letters.is_some()),
         ("--threads", args.threads > 1),
         ("--connector", !args.connectors.urls.is_empty()),
+        ("--set", !args.constants.assignments.is_empty()),
         ("--checkpoint-dir", args.checkpoint_dir.is_some()),
         ("--forget", args.forget),
         ("--eval-steps", args.limits.eval_steps.is_some_and(|steps| steps != EVAL_STEPS)),

@@ -8,7 +8,9 @@ pub mod progress_bar;
 
 use crate::args::RunArgs;
 use crate::failure::{Failure, exit_code};
+use crate::program::CompiledFile;
 use crate::{client, exit, files, program};
+use rarog_lang::compile::constants::{self, Constants};
 use rarog_lang::plan::Plan;
 use rarog_runtime::support::secrets::Secrets;
 use rarog_server::run::host_registry::HostRegistry;
@@ -110,8 +112,12 @@ fn names(args: &RunArgs, programs: &[PathBuf]) -> Result<Vec<String>, Failure> {
 
 /// Compiles every program before any of them runs.
 fn compile(args: &RunArgs, programs: &[PathBuf], names: Vec<String>) -> Result<Vec<NamedPlan>, ExitCode> {
-    let compile = |path: &Path, name| {
-        let (mut plan, source) = program::compile(path, &args.connectors, args.files.input.is_empty())?;
+    let environment = program::environment(&args.connectors, &args.constants)?;
+    let mut declared = Vec::new();
+    let mut compile = |path: &Path, name| {
+        let CompiledFile { mut plan, source, constants } =
+            program::compile(path, &environment, args.files.input.is_empty())?;
+        declared.extend(constants);
         args.files.apply_to(&mut plan).map_err(|message| {
             say_line!("rarog: {message}");
             ExitCode::from(exit::USAGE)
@@ -119,15 +125,18 @@ fn compile(args: &RunArgs, programs: &[PathBuf], names: Vec<String>) -> Result<V
         // The programs of a run are one group.
         plan.group = Some("".into());
         // Inlining fails for a model that is too large to send. Only a recording would miss it.
-        let flat = args.has_ui().then(|| client::flatten(path, source.to_string()).ok()).flatten();
-        Ok(NamedPlan {
-            name,
-            path: path.into(),
-            plan: Arc::new(plan),
-            source,
-            flat_source: flat.map(|flat| flat.text.into()),
-        })
+        let flat = if args.has_ui() { flat_source(path, &source, &environment.constants) } else { None };
+        Ok(NamedPlan { name, path: path.into(), plan: Arc::new(plan), source, flat_source: flat })
     };
     let plans: Vec<Result<_, ExitCode>> = programs.iter().zip(names).map(|(path, name)| compile(path, name)).collect();
-    plans.into_iter().collect()
+    let plans = plans.into_iter().collect::<Result<_, _>>()?;
+    program::check_constants(&args.constants, &declared)?;
+    Ok(plans)
+}
+
+fn flat_source(path: &Path, source: &str, given: &Constants) -> Option<Arc<str>> {
+    let mut flat = client::flatten(path, source.into()).ok()?.text.into();
+    // Those of imports are not set yet.
+    constants::set(&mut flat, given).ok()?;
+    Some(flat)
 }

@@ -7,6 +7,7 @@ mod allowed;
 mod cluster;
 mod compose;
 mod config;
+mod constants;
 mod contexts;
 mod contract;
 mod demo;

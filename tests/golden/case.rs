@@ -65,7 +65,8 @@ impl Case {
         match &self.kind {
             Kind::Run { input } => {
                 let no_connector = |name: &str| Err(format!("the connector {name} is not declared"));
-                let got = run_on(&program, &self.folder.join(input), &no_connector, &|_, _| Ok(()))?;
+                let got =
+                    run_on(&program, &self.folder.join(input), &no_connector, Default::default(), &|_, _| Ok(()))?;
                 match self.compare(&got.outputs, &got.dead) {
                     Err(_) if blessing() => {
                         self.write("expected.jsonl", &got.printed)?;
@@ -86,7 +87,7 @@ impl Case {
                         self.write("expected_errors.jsonl", &lines.collect::<String>())
                     }
                     Err(message) => {
-                        let compiled = compile_file(&program, &[])?;
+                        let compiled = compile_file(&program, &Default::default())?;
                         Err(format!("{message}\n{}", render_diagnostics(&compiled.diagnostics, &compiled.sources)))
                     }
                     Ok(()) => Ok(()),

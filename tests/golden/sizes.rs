@@ -26,7 +26,7 @@ pub fn check(case: &Arc<Case>) -> Result<(), String> {
 fn every_size(case: &Case) -> Result<(), String> {
     let Kind::Run { input } = &case.kind else { return Err("it has no input".into()) };
     let program = case.folder().join("program.vpl");
-    let plan = compile_file(&program, &[])?.plan.ok_or("it does not compile")?;
+    let plan = compile_file(&program, &Default::default())?.plan.ok_or("it does not compile")?;
     let mut inputs = inputs_of(&program, &case.folder().join(input));
     let mut wrong = Vec::new();
     let spills = plan.nodes.iter().any(|node| plan.can_spill(node));

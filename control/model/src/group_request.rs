@@ -5,6 +5,7 @@ use crate::settings::{
 };
 use crate::spec::{GroupSpec, NAME_PATTERN, PipelineSpec, REPLICAS, RouteSpec};
 use crate::state::ProgramFacts;
+use rarog_lang::compile::constants::{self, Constants};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -21,6 +22,9 @@ pub struct GroupRequest {
     /// Where injected events go.
     #[serde(default)]
     pub routes: Vec<RouteSpec>,
+    /// Other values for the constants of all programs. They are written into the stored sources.
+    #[serde(default, skip_serializing_if = "Constants::is_empty")]
+    pub constants: Constants,
 }
 
 /// A pipeline to deploy, with its settings.
@@ -32,6 +36,9 @@ pub struct PipelineRequest {
     pub name: Arc<str>,
     /// The VPL program.
     pub source: Arc<str>,
+    /// Other values for its constants, which override those of the group. A duration or a timestamp is a string.
+    #[serde(default, skip_serializing_if = "Constants::is_empty")]
+    pub constants: Constants,
     /// The preferred worker.
     #[serde(default)]
     pub worker_affinity: Option<String>,
@@ -55,7 +62,15 @@ impl PipelineRequest {
     pub fn of(spec: &PipelineSpec) -> PipelineRequest {
         let PipelineSpec { name, source, worker_affinity, replicas, partition_key, settings } = spec.clone();
         let settings = RequestedSettings::of(&settings);
-        PipelineRequest { name, source, worker_affinity, replicas, partition_key, settings }
+        PipelineRequest {
+            name,
+            source,
+            constants: Constants::new(),
+            worker_affinity,
+            replicas,
+            partition_key,
+            settings,
+        }
     }
 
     /// Turns `replicas` into `workers` if independent instances would each need the events of the others. A request that
@@ -69,7 +84,7 @@ impl PipelineRequest {
 
     /// Returns the requested spec, with defaults for omitted settings.
     pub fn spec(&self) -> PipelineSpec {
-        let PipelineRequest { name, source, worker_affinity, replicas, partition_key, settings } = self.clone();
+        let PipelineRequest { name, source, worker_affinity, replicas, partition_key, settings, .. } = self.clone();
         PipelineSpec { name, source, worker_affinity, replicas, partition_key, settings: settings.settings() }
     }
 }
@@ -130,7 +145,26 @@ impl GroupRequest {
     /// Builds the request that would leave a group unchanged.
     pub fn of(spec: &GroupSpec) -> GroupRequest {
         let pipelines = spec.pipelines.iter().map(PipelineRequest::of).collect();
-        GroupRequest { name: spec.name.clone(), pipelines, routes: spec.routes.clone() }
+        GroupRequest { name: spec.name.clone(), pipelines, routes: spec.routes.clone(), constants: Constants::new() }
+    }
+
+    /// Writes the constants into the programs. Those `given` override the request's, and need not exist. Returns the names
+    /// of the programs' constants, if any are set.
+    pub fn set_constants(&mut self, given: &Constants) -> Result<Vec<Arc<str>>, String> {
+        let of_group = std::mem::take(&mut self.constants);
+        let mut declared = Vec::new();
+        for PipelineRequest { name, source, constants: own, .. } in &mut self.pipelines {
+            let own = std::mem::take(own);
+            let all: Constants = of_group.clone().into_iter().chain(own.clone()).chain(given.clone()).collect();
+            if !all.is_empty() {
+                let in_pipeline = |cause| format!("pipeline {name}: {cause}");
+                let names = constants::set(source, &all).map_err(in_pipeline)?;
+                constants::check_names(&own, &names).map_err(in_pipeline)?;
+                declared.extend(names);
+            }
+        }
+        constants::check_names(&of_group, &declared)?;
+        Ok(declared)
     }
 
     /// Carries over `required` and `paused` from an existing group's settings, unless the request overrides them.

@@ -81,7 +81,7 @@ impl ManifestConnector {
 impl GroupManifest {
     pub fn new(group: GroupRequest, connectors: Vec<ManifestConnector>) -> GroupManifest {
         let pipeline =
-            |PipelineRequest { name, source, worker_affinity: affinity, replicas, partition_key, settings }| {
+            |PipelineRequest { name, source, worker_affinity: affinity, replicas, partition_key, settings, .. }| {
                 ManifestPipeline {
                     name,
                     source,
@@ -104,6 +104,7 @@ impl GroupManifest {
             |ManifestPipeline { name, source, affinity, replicas, partition_key, settings }| PipelineRequest {
                 name,
                 source,
+                constants: Default::default(),
                 worker_affinity: affinity,
                 replicas: replicas.unwrap_or(1),
                 partition_key,
@@ -113,6 +114,7 @@ impl GroupManifest {
             name: name.into(),
             pipelines: self.pipelines.into_iter().map(pipeline).collect(),
             routes: self.routes,
+            constants: Default::default(),
         }
     }
 

@@ -22,6 +22,7 @@ use rarog_api::types::{
     WorkerUsage,
 };
 use rarog_api::wire::PipelineMetrics;
+use rarog_lang::compile::constants::{self, Constants};
 use rarog_lang::plan::Plan;
 use rarog_model::ids::{EpochNumber, PipelineKey, Uuid};
 use rarog_model::redaction;
@@ -199,16 +200,21 @@ pub(super) async fn deploy(
     JsonBody(body): JsonBody<DeployRequest>,
 ) -> Result<impl IntoResponse, ApiError> {
     check_name("the pipeline's name", &body.name).map_err(ApiError::bad_request)?;
-    checked_source(&body.source)?;
-    let id = worker.standalone.deploy(&body.name, &body.source).map_err(|error| refused(&body.name, error))?;
+    let source = checked_source(body.source, &body.constants)?;
+    let id = worker.standalone.deploy(&body.name, &source).map_err(|error| refused(&body.name, error))?;
     Ok((StatusCode::CREATED, Json(PipelineDeployed { id, name: body.name, status: PipelineStatus::Running })))
 }
 
-fn checked_source(source: &str) -> Result<(), ApiError> {
+fn checked_source(source: String, given: &Constants) -> Result<Arc<str>, ApiError> {
+    let mut source = Arc::from(source);
+    if !given.is_empty() {
+        let declared = constants::set(&mut source, given).map_err(ApiError::bad_request)?;
+        constants::check_names(given, &declared).map_err(ApiError::bad_request)?;
+    }
     if source.len() > PROGRAM_BYTES {
         return Err(ApiError::too_large("the program", PROGRAM_BYTES, "bytes"));
     }
-    Ok(())
+    Ok(source)
 }
 
 fn refused(name: &str, error: DeployError) -> ApiError {
@@ -249,6 +255,8 @@ pub(super) async fn remove(
 pub(super) struct ReloadBody {
     #[serde(rename = "vpl")]
     _vpl: Option<IgnoredAny>,
+    #[serde(default)]
+    constants: Constants,
     #[serde(flatten)]
     request: ProgramText,
 }
@@ -256,11 +264,11 @@ pub(super) struct ReloadBody {
 pub(super) async fn reload(
     State(worker): WorkerState,
     PathParams(id): PathParams<String>,
-    JsonBody(ReloadBody { request: body, .. }): JsonBody<ReloadBody>,
+    JsonBody(ReloadBody { request: body, constants, .. }): JsonBody<ReloadBody>,
 ) -> Result<Json<PipelineReloaded>, ApiError> {
     let uuid = worker.find_standalone(&id)?;
-    checked_source(&body.source)?;
-    worker.standalone.reload(uuid, &body.source).map_err(|error| refused(&id, error))?;
+    let source = checked_source(body.source, &constants)?;
+    worker.standalone.reload(uuid, &source).map_err(|error| refused(&id, error))?;
     Ok(Json(PipelineReloaded { reloaded: true }))
 }
 

@@ -3,7 +3,7 @@
 use super::compare::ExpectedOutputs;
 use super::{ConnectorLookup, InputOptions};
 use crate::collector::Collector;
-use crate::sources::{compile_file, render_diagnostics};
+use crate::sources::{Environment, compile_file, render_diagnostics};
 use crate::why::file::open_inputs;
 use crate::{Diagnostic, Output};
 use parking_lot::Mutex;
@@ -11,6 +11,7 @@ use rarog_dataflow::rt::{self, PipelineJob};
 use rarog_dataflow::run::RunError;
 use rarog_dataflow::text::TextFormat;
 use rarog_lang::compile::Compiled;
+use rarog_lang::compile::constants::{self, Constants};
 use rarog_lang::plan::Plan;
 use rarog_lang::redaction::without_passwords;
 use rarog_runtime::run::replay::{FileInputs, InputFile, MergedInputs};
@@ -64,17 +65,21 @@ pub fn run_on(
     program: &Path,
     input: &Path,
     connectors: ConnectorLookup<'_>,
+    constants: Constants,
     options: InputOptions<'_>,
 ) -> Result<CaseOutput, String> {
     let ended = |status: u8, log: String| format!("it ended with exit status: {status}\n{}", without_passwords(&log));
-    let mut compiled = compile_file(program, &[])?;
+    let mut environment = Environment { constants, ..Environment::default() };
+    let mut compiled = compile_file(program, &environment)?;
     let undeclared: Result<Vec<_>, _> = unknown_connectors(&compiled).into_iter().map(connectors).collect();
-    let undeclared = undeclared.map_err(|message| ended(2, format!("rarog: {message}\n")))?;
-    if !undeclared.is_empty() {
-        compiled = compile_file(program, &undeclared)?;
+    environment.given = undeclared.map_err(|message| ended(2, format!("rarog: {message}\n")))?;
+    if !environment.given.is_empty() {
+        compiled = compile_file(program, &environment)?;
     }
     let log = render_diagnostics(&compiled.diagnostics, &compiled.sources);
     let Some(mut plan) = compiled.plan else { return Err(ended(1, log)) };
+    constants::check_names(&environment.constants, &compiled.constants)
+        .map_err(|message| ended(2, format!("{log}rarog: --set: {message}\n")))?;
     let mut inputs = inputs_of(program, input);
     options(&mut plan, &mut inputs).map_err(|message| ended(2, format!("{log}rarog run: {message}\n")))?;
     let log = Arc::new(Mutex::new(log));
@@ -127,7 +132,7 @@ pub fn run_plan(
 
 /// Returns the code and line of each error that `rarog check` reports.
 pub fn errors_of(program: &Path) -> Result<Vec<(String, i128)>, String> {
-    let Compiled { plan, mut diagnostics, sources, .. } = compile_file(program, &[])?;
+    let Compiled { plan, mut diagnostics, sources, .. } = compile_file(program, &Environment::default())?;
     diagnostics.extend(plan.iter().flat_map(ends::problems));
     let errors = diagnostics.iter().map(|found| Diagnostic::new(found, &sources)).filter(Diagnostic::is_error);
     let mut errors: Vec<_> = errors.map(|error| (error.code.into(), error.line as i128)).collect();

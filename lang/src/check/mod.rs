@@ -29,9 +29,12 @@ use crate::ast::Item;
 use crate::plan::Plan;
 use crate::render::SourceText;
 use crate::span::Span;
+use crate::value::Type;
 use declared::Declarations;
-use expression::Expressions;
+use expression::{Expressions, Global};
 use problems::Problems;
+use std::collections::HashMap;
+use std::sync::Arc;
 
 /// Checks a program. `items` are in source order with imports inlined. `line` formats a location for messages, as in
 /// `line 3` or `line 3 of other.vpl`. `problems` holds the diagnostics reported so far. The plan is valid only if there
@@ -46,4 +49,13 @@ pub fn check(
     let declared = Declarations::new(items, line, &mut problems);
     windows_paths::warn_on_windows_paths(sources, &mut problems);
     stream::check(Expressions::new(&declared, sources, known, problems))
+}
+
+/// Returns the types of the constants whose declarations have no error.
+pub(crate) fn constant_types(items: Vec<&Item>, sources: &[SourceText]) -> HashMap<Arc<str>, Type> {
+    let mut problems = Problems::default();
+    let declared = Declarations::new(items, &|_| String::new(), &mut problems);
+    let globals = Expressions::new(&declared, sources, KnownConnectors::default(), problems).globals;
+    let ty = |(name, global)| if let Global::Value(_, ty) = global { Some((name, ty)) } else { None };
+    globals.into_iter().filter_map(ty).collect()
 }

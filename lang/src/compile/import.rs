@@ -85,6 +85,11 @@ fn read(importing: &str, import: &Import, options: &CompileOptions, files: usize
 }
 
 impl Loaded {
+    /// Returns the first error of the lexer or the parser. Unlike other errors of loading, it stops compilation.
+    pub(super) fn syntax_error(&self) -> Option<&Diagnostic> {
+        self.diagnostics.iter().find(|problem| problem.code.starts_with("E01") || problem.code.starts_with("E09"))
+    }
+
     /// All declarations, imported ones in place of the `import`.
     pub(crate) fn items(&self) -> Vec<&Item> {
         let mut items = Vec::new();

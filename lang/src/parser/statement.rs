@@ -175,7 +175,9 @@ impl Parser<'_> {
         let name = self.name("a name")?;
         let ty = if self.eat(TokenKind::Colon) { Some(self.type_expr()?) } else { None };
         self.expect(TokenKind::Eq, if ty.is_some() { "`=`" } else { "`=` or `:`" })?;
-        Ok(Let { kind, word: word.span, name, ty, value: self.whole_expr()? })
+        let first = self.tokens[self.at].span;
+        let value = self.whole_expr()?;
+        Ok(Let { kind, word: word.span, name, ty, value, written: first.to(self.last_span()) })
     }
 
     fn for_statement(&mut self) -> ParseResult<StmtKind> {

@@ -1,6 +1,7 @@
 //! Arguments of commands about groups and pipelines.
 
 use super::shared::{ChangeArgs, Cluster, ReadArgs};
+use crate::args::constants::ConstantArgs;
 use crate::args::losses::LossArgs;
 use clap::{Args, ValueEnum};
 use std::path::PathBuf;
@@ -20,6 +21,8 @@ pub struct DeployArgs {
     /// Replace the programs of an existing group with this name; settings that are not given stay as they are
     #[arg(long)]
     pub replace: bool,
+    #[command(flatten)]
+    pub constants: ConstantArgs,
     #[command(flatten)]
     pub losses: LossArgs,
     #[command(flatten)]
@@ -49,6 +52,8 @@ pub struct Files {
     /// Same as --file
     #[arg(value_name = "PATH")]
     pub paths: Vec<PathBuf>,
+    #[command(flatten)]
+    pub constants: ConstantArgs,
 }
 
 impl Files {
@@ -61,7 +66,7 @@ impl Files {
 /// Arguments of `apply`.
 #[derive(Clone, Debug, Args)]
 #[command(
-    after_help = "Examples:\n  rarog apply -f sensors                    a directory is a group\n  rarog apply -f pipelines --wait           a directory of such directories\n  rarog apply -f sensors --no-keep-state    even if windows or sequences lose their state\n  rarog diff -f sensors                     preview the changes\n\nA group.toml (or group.json) in the directory holds the deployment settings:\n  name = \"sensors\"                          by default the directory name\n  [pipelines.hot]\n  workers = 3\n  threads = 2\n  affinity = \"worker-1\"\n  state = \"required\"                        refuse losses even with --no-keep-state\n  [connectors.plant]\n  type = \"mqtt\"\n  host = \"10.0.0.5\"\n  password = \"$PLANT_PASSWORD\"              from the environment"
+    after_help = "Examples:\n  rarog apply -f sensors                    a directory is a group\n  rarog apply -f pipelines --wait           a directory of such directories\n  rarog apply -f sensors --no-keep-state    even if windows or sequences lose their state\n  rarog diff -f sensors                     preview the changes\n\nA group.toml (or group.json) in the directory holds the deployment settings:\n  name = \"sensors\"                          by default the directory name\n  [constants]\n  LIMIT = 30\n  [pipelines.hot]\n  workers = 3\n  threads = 2\n  affinity = \"worker-1\"\n  state = \"required\"                        refuse losses even with --no-keep-state\n  [connectors.plant]\n  type = \"mqtt\"\n  host = \"10.0.0.5\"\n  password = \"$PLANT_PASSWORD\"              from the environment"
 )]
 pub struct ApplyArgs {
     #[command(flatten)]

@@ -13,7 +13,7 @@ mod shared;
 pub use alarms::{AlarmListArgs, AlarmTarget, AlarmsAction, AlarmsArgs};
 pub use contexts::{ContextAction, ContextArgs};
 pub use dead_letters::{DeadLetterTarget, DlqAction, DlqArgs};
-pub use groups::{ApplyArgs, DeleteArgs, DeployArgs, DiffArgs, GetArgs, ResourceKind, ResultsArgs, StatusArgs};
+pub use groups::{ApplyArgs, DeleteArgs, DeployArgs, DiffArgs, Files, GetArgs, ResourceKind, ResultsArgs, StatusArgs};
 pub use history::{AuditArgs, BackupArgs, PauseArgs, RevisionsArgs, RollbackArgs};
 pub use inspect::{QueryArgs, RecordArgs, SortOrder, TapArgs, TopArgs, WhyStalledArgs};
 pub use moves::{CheckpointArgs, DrainArgs, MigrateArgs, RebalanceArgs, RescaleArgs, RestoreArgs};

@@ -19,7 +19,7 @@ use serde::Serialize;
 
 /// Prints the diff. Returns `false` if there are differences.
 pub fn diff(args: &DiffArgs) -> Result<bool, Failure> {
-    let projects = project::read(args.files.all())?;
+    let projects = project::read(&args.files)?;
     let client = ClusterClient::of(&args.cluster)?;
     let of_cluster = client.connectors()?;
     let groups = projects.iter().map(|project| {

@@ -14,10 +14,13 @@ mod sources;
 pub use sources::{flatten, source};
 
 use super::names::unknown;
+use crate::args::Files;
 use crate::failure::Failure;
+use crate::program::Environment;
 use crate::{files, program};
 use rarog_api::types::ConnectorView;
 use rarog_control::compile::registered;
+use rarog_lang::compile::constants::{Constants, check_names};
 use rarog_lang::plan::{self, Plan};
 use rarog_model::group_request::{GroupRequest, PipelineRequest, RequestedSettings};
 use rarog_model::spec::ConnectorSpec;
@@ -34,25 +37,25 @@ pub struct DeployGroup {
     pub group: GroupRequest,
     /// The connectors to register first.
     pub connectors: Vec<ConnectorSpec>,
-    /// Each pipeline's program file.
-    files: BTreeMap<Arc<str>, PathBuf>,
+    /// Each pipeline's program file, and the constants that are set in it.
+    files: BTreeMap<Arc<str>, (PathBuf, Constants)>,
+    /// The names of the programs' constants, if any are set.
+    declared: Vec<Arc<str>>,
 }
 
 /// Loads the groups at the given paths.
-pub fn read<'p>(paths: impl Iterator<Item = &'p PathBuf>) -> Result<Vec<DeployGroup>, Failure> {
-    read_with(paths, &environment)
+pub fn read(files: &Files) -> Result<Vec<DeployGroup>, Failure> {
+    read_with(files, &environment)
 }
 
 fn environment(name: &str) -> Option<String> {
     std::env::var(name).ok()
 }
 
-pub fn read_with<'p>(
-    paths: impl Iterator<Item = &'p PathBuf>,
-    variable: VariableLookup,
-) -> Result<Vec<DeployGroup>, Failure> {
+pub fn read_with(paths: &Files, variable: VariableLookup) -> Result<Vec<DeployGroup>, Failure> {
     let mut projects: Vec<DeployGroup> = Vec::new();
-    for path in paths {
+    let given = paths.constants.values();
+    for path in paths.all() {
         if files::is_stdin(path) {
             return Err(Failure::usage(
                 "a group is read from files; `rarog deploy - --group NAME` takes standard input",
@@ -60,17 +63,22 @@ pub fn read_with<'p>(
         }
         if path.is_dir() {
             projects.extend(
-                folders(path)?.iter().map(|folder| load_folder(folder, variable)).collect::<Result<Vec<_>, _>>()?,
+                folders(path)?
+                    .iter()
+                    .map(|folder| load_folder(folder, &given, variable))
+                    .collect::<Result<Vec<_>, _>>()?,
             );
         } else {
             projects.push(build_group(
                 &name_of(path),
                 vec![(path.clone(), sources::flat(path)?)],
                 ProjectFile::default(),
+                &given,
                 variable,
             )?);
         }
     }
+    check_given(&given, projects.iter().flat_map(|project| &project.declared))?;
     let mut names = BTreeSet::new();
     match projects.iter().find(|project| !names.insert(&project.group.name)) {
         None => Ok(projects),
@@ -114,17 +122,30 @@ fn programs(folder: &Path) -> Result<Vec<PathBuf>, Failure> {
     Ok(entries(folder)?.into_iter().filter(is_program).collect())
 }
 
-/// Returns the programs in a directory or its subdirectories, each with its group's connectors.
-pub fn programs_in(folder: &Path) -> Result<Vec<(PathBuf, Vec<plan::Connector>)>, Failure> {
+/// Checks that each `--set` option names one of the `declared` constants.
+pub fn check_given<'d>(given: &Constants, declared: impl IntoIterator<Item = &'d Arc<str>>) -> Result<(), Failure> {
+    check_names(given, declared).map_err(|cause| Failure::usage(format!("--set: {cause}")))
+}
+
+/// Returns the programs in a directory or its subdirectories, each with its group's connectors and constants.
+pub fn programs_in(folder: &Path, given: &Environment) -> Result<Vec<(PathBuf, Environment)>, Failure> {
     let mut found = Vec::new();
     for folder in folders(folder)? {
-        let connectors = known_connectors(&[], &ProjectFile::load(&folder)?.connectors(&environment)?)?;
-        found.extend(programs(&folder)?.into_iter().map(|path| (path, connectors.clone())));
+        let settings = ProjectFile::load(&folder)?;
+        if !settings.constants.is_empty() || settings.pipelines.values().any(|own| !own.constants.is_empty()) {
+            // This checks their names.
+            load_folder(&folder, &given.constants, &environment)?;
+        }
+        let registered = known_connectors(&[], &settings.connectors(&environment)?)?;
+        for path in programs(&folder)? {
+            let constants = settings.constants_of(&name_of(&path), &given.constants);
+            found.push((path, Environment { registered: registered.clone(), constants, given: given.given.clone() }));
+        }
     }
     Ok(found)
 }
 
-fn load_folder(folder: &Path, variable: VariableLookup) -> Result<DeployGroup, Failure> {
+fn load_folder(folder: &Path, given: &Constants, variable: VariableLookup) -> Result<DeployGroup, Failure> {
     let programs = programs(folder)?;
     let flat = programs.into_iter().map(|path| Ok((path.clone(), sources::flat(&path)?)));
     let mut programs = flat.collect::<Result<Vec<(PathBuf, FlatProgram)>, Failure>>()?;
@@ -134,13 +155,14 @@ fn load_folder(folder: &Path, variable: VariableLookup) -> Result<DeployGroup, F
     // `.` has a name only when it is resolved.
     let resolved = folder.canonicalize().unwrap_or_else(|_| folder.into());
     let name = resolved.file_name().map_or_else(|| "group".into(), |name| name.to_string_lossy().into_owned());
-    build_group(&name, programs, ProjectFile::load(folder)?, variable)
+    build_group(&name, programs, ProjectFile::load(folder)?, given, variable)
 }
 
 fn build_group(
     name: &str,
     programs: Vec<(PathBuf, FlatProgram)>,
     mut settings: ProjectFile,
+    given: &Constants,
     variable: VariableLookup,
 ) -> Result<DeployGroup, Failure> {
     let mut pipelines = Vec::new();
@@ -148,6 +170,7 @@ fn build_group(
     let file = settings.file.display().to_string();
     for (path, flat) in programs {
         let name: Arc<str> = name_of(&path).into();
+        let constants = settings.constants_of(&name, given);
         let of_file = settings.pipelines.remove(&*name).unwrap_or_default();
         let replicas = of_file.replicas.unwrap_or(1);
         let settings = RequestedSettings {
@@ -166,12 +189,13 @@ fn build_group(
         pipelines.push(PipelineRequest {
             name: name.clone(),
             source: flat.text.into(),
+            constants: of_file.constants,
             worker_affinity: of_file.affinity,
             replicas,
             partition_key: of_file.partition_key,
             settings,
         });
-        files.insert(name, path);
+        files.insert(name, (path, constants));
     }
     if let Some(name) = settings.pipelines.keys().next() {
         let Failure { message, .. } = unknown("pipeline", name, files.keys().map(|name| &**name));
@@ -179,7 +203,10 @@ fn build_group(
     }
     let connectors = settings.connectors(variable)?;
     let name = settings.name.unwrap_or_else(|| name.to_owned());
-    Ok(DeployGroup { group: GroupRequest { name, pipelines, routes: settings.routes }, connectors, files })
+    let mut group = GroupRequest { name, pipelines, routes: settings.routes, constants: settings.constants };
+    let declared =
+        group.set_constants(given).map_err(|cause| Failure::usage(format!("group {}: {cause}", group.name)))?;
+    Ok(DeployGroup { group, connectors, files, declared })
 }
 
 impl DeployGroup {
@@ -188,8 +215,10 @@ impl DeployGroup {
         let known = known_connectors(of_cluster, &self.connectors)?;
         let mut plans = BTreeMap::new();
         let mut invalid = 0;
-        for (name, path) in &self.files {
-            let compiled = program::compile_with(path, &known, &[]).map_err(Failure::usage)?;
+        for (name, (path, constants)) in &self.files {
+            let environment =
+                Environment { registered: known.clone(), constants: constants.clone(), given: Vec::new() };
+            let compiled = program::compile_with(path, &environment).map_err(Failure::usage)?;
             say!("{}", program::render_diagnostics(&compiled.diagnostics, &compiled.sources));
             match compiled.plan {
                 Some(plan) => _ = plans.insert(name.clone(), plan),

@@ -5,10 +5,12 @@
 
 use crate::failure::Failure;
 use crate::files;
+use rarog_lang::compile::constants::Constants;
 use rarog_lang::variables::escaped;
 use rarog_model::settings::{ByteSize, CheckpointInterval, StateSetting};
 use rarog_model::spec::{ConnectorSpec, RouteSpec};
-use serde::Deserialize;
+use serde::{Deserialize, Deserializer};
+use serde_json::Value as Json;
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -22,6 +24,9 @@ pub struct ProjectFile {
     pub pipelines: BTreeMap<String, ProjectPipeline>,
     /// Where injected events go.
     pub routes: Vec<RouteSpec>,
+    /// Other values for the constants of all programs.
+    #[serde(deserialize_with = "constants")]
+    pub constants: Constants,
     connectors: BTreeMap<String, ProjectConnector>,
     /// The path of the settings file.
     #[serde(skip)]
@@ -45,6 +50,9 @@ pub struct ProjectPipeline {
     pub checkpoint_interval: Option<CheckpointInterval>,
     /// The state size limit per replica.
     pub max_state: Option<ByteSize>,
+    /// They override those of the group.
+    #[serde(deserialize_with = "constants")]
+    pub constants: Constants,
 }
 
 #[derive(Debug, Deserialize)]
@@ -90,6 +98,13 @@ impl ProjectFile {
         Ok(ProjectFile { file, ..settings })
     }
 
+    /// Returns the constants that apply to a pipeline. Those `given` on the command line come first.
+    pub fn constants_of(&self, pipeline: &str, given: &Constants) -> Constants {
+        let own = self.pipelines.get(pipeline).map(|settings| &settings.constants);
+        let all = self.constants.iter().chain(own.into_iter().flatten()).chain(given);
+        all.map(|(name, value)| (name.clone(), value.clone())).collect()
+    }
+
     /// Returns the connectors, with environment variables expanded.
     pub fn connectors(&self, variable: VariableLookup) -> Result<Vec<ConnectorSpec>, Failure> {
         let spec = |(name, of): (&String, &ProjectConnector)| {
@@ -109,6 +124,22 @@ impl ProjectFile {
             Ok(ConnectorSpec { name: name.clone(), connector_type, params, description })
         };
         self.connectors.iter().map(spec).collect()
+    }
+}
+
+fn constants<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Constants, D::Error> {
+    Ok(toml::Table::deserialize(deserializer)?.into_iter().map(|(name, value)| (name, to_json(value))).collect())
+}
+
+fn to_json(value: toml::Value) -> Json {
+    match value {
+        toml::Value::Boolean(value) => value.into(),
+        toml::Value::Integer(int) => int.into(),
+        toml::Value::Float(float) => float.into(),
+        toml::Value::String(text) => text.into(),
+        toml::Value::Datetime(time) => time.to_string().into(),
+        toml::Value::Array(items) => items.into_iter().map(to_json).collect(),
+        toml::Value::Table(members) => members.into_iter().map(|(name, member)| (name, to_json(member))).collect(),
     }
 }
 

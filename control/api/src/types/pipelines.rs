@@ -2,6 +2,7 @@
 
 use crate::state_changes::HeldResults;
 use crate::types::{ConnectorHealth, Findings, Pagination, PipelineStatus};
+use rarog_lang::compile::constants::Constants;
 use rarog_model::ids::Uuid;
 use rarog_model::spec::NAME_PATTERN;
 use schemars::JsonSchema;
@@ -54,6 +55,9 @@ pub struct DeployRequest {
     pub name: String,
     /// The VPL program.
     pub source: String,
+    /// Other values for its constants. They are written into the stored source.
+    #[serde(default, skip_serializing_if = "Constants::is_empty")]
+    pub constants: Constants,
 }
 
 /// Confirms a deployment.

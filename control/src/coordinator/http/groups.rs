@@ -129,6 +129,9 @@ pub(super) async fn deploy_with(
     options: DeployOptions,
     mut extras: DeploymentExtras,
 ) -> Result<Response, ApiError> {
+    // The limits apply to the work of setting constants, and to its result.
+    check_group(&request.spec()).map_err(ApiError::invalid)?;
+    request.set_constants(&Default::default()).map_err(ApiError::invalid)?;
     let spec = request.spec();
     check_group(&spec).map_err(ApiError::invalid)?;
     let mut state = formed(rest, state).await?;

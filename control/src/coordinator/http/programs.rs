@@ -58,7 +58,9 @@ fn updated(
 ) -> (GroupRequest, u64, Option<PipelineRequest>) {
     let (mut request, revision) = match state.group_named(&group) {
         Some((_, group)) => (GroupRequest::of(&group.spec), group.revision),
-        None => (GroupRequest { name: group, pipelines: Vec::new(), routes: Vec::new() }, 0),
+        None => {
+            (GroupRequest { name: group, pipelines: Vec::new(), routes: Vec::new(), constants: Default::default() }, 0)
+        }
     };
     let before = request.pipelines.iter().find(|pipeline| *pipeline.name == *name).cloned();
     match request.pipelines.iter_mut().find(|pipeline| *pipeline.name == *name) {
