@@ -16,6 +16,7 @@ use crate::file_input::FileSet;
 use crate::message::{Message, Output, Receipt, ResumeState, SendOptions};
 use crate::output_topic::TemplateKind;
 use crate::partitions::{PartitionId, PartitionPosition, PartitionShare, Partitions};
+use crate::period::Period;
 use crate::poll::{PollSetup, PolledSource, Polling};
 use crate::probe::Probe;
 use crate::request::RequestSetup;
@@ -177,6 +178,11 @@ pub trait SourceSetup: Debug + Send {
 
     /// Makes the partitions of a route that have no stored position start at `time`, unless the route has a `start`.
     fn start_before(&mut self, _filter: &str, _time: SystemTime) {}
+
+    /// Makes it read a period and then end, without changing anything at its server. Returns `false` if it keeps no past.
+    fn read_period(&mut self, _period: Period) -> bool {
+        false
+    }
 
     /// Called if the pipeline has periodic checkpoints, with the time of the one that it resumes from.
     fn set_checkpointed(&mut self, _resumed: Option<SystemTime>) {}
@@ -361,6 +367,11 @@ pub trait MessageSource: Send + Sync {
     /// Returns whether all [retiring](SourceSetup::is_retiring) sessions have been processed. Their successors deliver
     /// nothing more until the pipeline restarts without them.
     fn is_drained(&self) -> bool {
+        false
+    }
+
+    /// Returns whether all messages of a route's [period](SourceSetup::read_period) have been taken.
+    fn has_ended(&self, _filter: &str) -> bool {
         false
     }
 

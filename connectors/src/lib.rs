@@ -50,6 +50,7 @@ mod output_ledger;
 pub mod output_topic;
 pub mod partitioned;
 pub mod partitions;
+pub mod period;
 pub mod permit;
 pub mod poll;
 pub mod postgres;

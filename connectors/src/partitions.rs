@@ -128,4 +128,6 @@ pub enum PartitionRest {
     Records,
     /// The server has confirmed for this long that there is nothing to read.
     Nothing(Duration),
+    /// The end of its period.
+    End,
 }

@@ -12,6 +12,7 @@ mod input;
 mod limits;
 mod look;
 mod losses;
+mod period;
 mod run;
 mod scaling;
 mod shell;

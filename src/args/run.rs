@@ -5,6 +5,7 @@ use super::durations::duration;
 use super::input::InputArg;
 use super::limits::LimitArgs;
 use super::losses::LossArgs;
+use super::period::PeriodArgs;
 use clap::{Args, ValueEnum};
 use rarog_connectors::text::LineFormat;
 use rarog_dataflow::text::TextFormat;
@@ -88,6 +89,7 @@ Examples:
   cat events.evt | rarog run hot.vpl --input - --input-format evt
   rarog run totals.vpl --input big.jsonl --output none --threads 2
   rarog run hot.vpl --connector broker=mqtt://localhost:1883 --name hot
+  rarog run hot.vpl --since 7d --set LIMIT=30        what it would have found last week; sends nothing
   rarog run hot.vpl cold.vpl                 two pipelines side by side, live
   rarog run hot.vpl --input events.jsonl --steps     how far the events came
   rarog run hot.vpl --input events.jsonl --ui        edit and try the program in a browser
@@ -143,6 +145,8 @@ pub struct RunArgs {
     pub file: Option<PathBuf>,
     #[command(flatten)]
     pub files: FileInputArgs,
+    #[command(flatten)]
+    pub period: PeriodArgs,
     /// Output format on stdout [default: jsonl; none if the program runs live and has a `.to`]
     #[arg(short, long, value_enum)]
     pub output: Option<OutputFormat>,
@@ -167,11 +171,11 @@ pub struct RunArgs {
     #[arg(long, value_name = "N", conflicts_with = "input")]
     pub name: Option<String>,
     /// Delete the broker sessions and checkpoints of this name, and start from scratch
-    #[arg(long)]
+    #[arg(long, conflicts_with = "since")]
     pub forget: bool,
     /// Store checkpoints and dead letters in this directory, and resume from the latest checkpoint [default: a live run uses
     /// ~/.local/state/rarog, with checkpoints if it has state and reads MQTT, Kafka, JetStream, HTTP or a followed file]
-    #[arg(long, value_name = "DIR")]
+    #[arg(long, value_name = "DIR", conflicts_with = "since")]
     pub checkpoint_dir: Option<PathBuf>,
     /// Keep state only in memory, and lose it when the run stops
     #[arg(long, conflicts_with_all = ["checkpoint_dir", "checkpoint_interval"])]
@@ -179,12 +183,12 @@ pub struct RunArgs {
     #[command(flatten)]
     pub losses: LossArgs,
     /// Interval between checkpoints [default: 1s live, 10s with --input]
-    #[arg(long, value_name = "D", value_parser = duration)]
+    #[arg(long, value_name = "D", value_parser = duration, conflicts_with = "since")]
     pub checkpoint_interval: Option<Duration>,
     /// Checkpoint after every chunk, and abort after the first checkpoint
     #[arg(long, hide = true, requires = "checkpoint_dir")]
     pub checkpoint_cut: bool,
-    /// Exit with code 3 if a connector cannot be reached within this time [default: retry forever]
+    /// Exit with code 3 if a connector cannot be reached within this time [default: retry forever; 30s with --since]
     #[arg(long, value_name = "D", value_parser = duration, conflicts_with = "input")]
     pub connect_timeout: Option<Duration>,
     /// Memory limit in MiB; near the limit, the pipeline with the largest state is stopped [default: the memory available
@@ -198,10 +202,10 @@ pub struct RunArgs {
     pub metrics: Option<String>,
     /// Serve the web UI at http://127.0.0.1:9180/, or on a free port if 9180 is in use. With --input, it is an editor
     /// for trying the program on the files
-    #[arg(long)]
+    #[arg(long, conflicts_with = "since")]
     pub ui: bool,
     /// Address of the web UI: a local port, or HOST:PORT; 0 picks a free port
-    #[arg(long, value_name = "ADDR")]
+    #[arg(long, value_name = "ADDR", conflicts_with = "since")]
     pub ui_address: Option<String>,
     /// With the web UI: memory in MiB for the recent input that `rarog why` replays; 0 turns it off [default: 512]
     #[arg(long, value_name = "N", conflicts_with = "input", value_parser = clap::value_parser!(u32).range(..1 << 30))]
@@ -371,6 +375,7 @@ impl From<SimulateArgs> for RunArgs {
             dead_letters: None,
             threads: args.workers,
             processes: 1,
+            period: PeriodArgs::default(),
             connectors: ConnectorArgs::default(),
             constants: ConstantArgs::default(),
             name: None,

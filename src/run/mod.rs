@@ -4,6 +4,7 @@ mod editor;
 pub mod live;
 mod memory;
 mod on_file;
+mod past;
 pub mod progress_bar;
 
 use crate::args::RunArgs;
@@ -53,7 +54,9 @@ fn known_connectors(args: &RunArgs, pipelines: &[NamedPlan]) -> Result<(), Failu
 }
 
 fn run(args: &RunArgs, pipelines: Vec<NamedPlan>) -> Result<(), Failure> {
-    if args.files.input.is_empty() {
+    if let Some(period) = args.period.period().map_err(Failure::usage)? {
+        past::run(args, pipelines, period)
+    } else if args.files.input.is_empty() {
         let programs: Vec<PathBuf> = args.file.iter().chain(&args.programs).cloned().collect();
         let secrets = Secrets::of_run();
         let folder = files::state_folder().unwrap_or_else(std::env::temp_dir);

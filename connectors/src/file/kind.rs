@@ -15,6 +15,7 @@ use crate::declaration::KindDeclaration;
 use crate::error::{ConfigError, ConnectorUrlError, OpenError};
 use crate::file_input::{FileSet, open_text};
 use crate::message::{Outcome, Output};
+use crate::period::Period;
 use crate::poll::PollSetup;
 use crate::settings::{ConnectorSettings, NamedSettings, SettingValue, WHOLE_MESSAGES, name_in_braces};
 use crate::text::LineFormat;
@@ -231,6 +232,13 @@ impl SourceSetup for ReadFile {
     fn sort(&mut self) -> bool {
         self.0.sorts = !self.0.follows;
         self.0.sorts
+    }
+
+    fn read_period(&mut self, period: Period) -> bool {
+        self.0.follows = false;
+        self.0.starts_at_end = false;
+        self.0.period = Some(period);
+        self.is_repeatable() && self.sort()
     }
 
     fn units(&self) -> SourceUnits<'_> {

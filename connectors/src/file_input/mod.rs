@@ -10,6 +10,7 @@ pub(crate) use reader::open_text;
 use crate::access::{AccessPolicy, Resource};
 use crate::error::{OpenError, ReadError};
 use crate::hooks::SourceHooks;
+use crate::period::Period;
 use crate::text::{LineFormat, TextSource};
 use glob::MatchOptions;
 use rarog_connector_kinds::file::{WILDCARDS, path_glob};
@@ -29,6 +30,8 @@ pub struct FileSet {
     /// `start: "latest"`
     pub starts_at_end: bool,
     pub sorts: bool,
+    /// Restricts the event times of its records. It applies only if they are sorted.
+    pub period: Option<Period>,
     /// The directory before the first wildcard, or else the path.
     within: PathBuf,
     policy: AccessPolicy,
@@ -38,7 +41,16 @@ impl FileSet {
     pub(super) fn new(path: PathBuf, format: Option<LineFormat>, follows: bool, starts_at_end: bool) -> FileSet {
         let is_literal = |part: &&Path| !path_glob(&part.to_string_lossy()).contains(WILDCARDS);
         let within = path.ancestors().find(is_literal).unwrap_or(Path::new("")).to_owned();
-        FileSet { path, format, follows, starts_at_end, sorts: false, within, policy: AccessPolicy::default() }
+        FileSet {
+            path,
+            format,
+            follows,
+            starts_at_end,
+            sorts: false,
+            period: None,
+            within,
+            policy: AccessPolicy::default(),
+        }
     }
 
     /// A path that is read once, in the format of its files.

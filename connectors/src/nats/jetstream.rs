@@ -470,6 +470,15 @@ impl PartitionLog for JetStreamLog {
         }
         Ok(gaps)
     }
+
+    async fn close(&mut self) -> Result<(), StepFailure> {
+        if self.group.is_none() {
+            for (consumer, stream, _) in self.pullers.values() {
+                self.connection.guard(delete(stream, vec![consumer.cached_info().name.clone()])).await?;
+            }
+        }
+        Ok(())
+    }
 }
 
 /// A consumer reads one stream, and needs to choose its position in it. `filter` is set if it has selected the stream.

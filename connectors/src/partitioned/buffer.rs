@@ -35,6 +35,8 @@ pub(super) struct Partition {
     pub fault: Option<String>,
     /// The end of the backlog that was there when the reader was assigned.
     pub backlog_end: u64,
+    /// The offset at which its period ends.
+    pub end: u64,
     pub skipped: u64,
     pub continuity: Continuity,
     /// The last record that was released.
@@ -76,6 +78,7 @@ impl Partition {
             is_gone: false,
             fault: None,
             backlog_end: u64::MAX,
+            end: u64::MAX,
             skipped: 0,
             continuity: Continuity::Assumed,
             last_record,
@@ -164,9 +167,19 @@ impl Partition {
         self.records.front().map_or(self.progress.next, offset)
     }
 
+    /// Returns whether its reader has passed the end of its period.
+    fn is_read(&self) -> bool {
+        self.progress.next >= self.end || self.is_gone && self.end < u64::MAX
+    }
+
+    pub fn has_ended(&self) -> bool {
+        self.is_read() && self.records.is_empty()
+    }
+
     /// Returns whether it has records that are not released.
     fn has_more(&self) -> bool {
-        !self.records.is_empty() || !self.is_gone && (self.progress.is_behind || self.reader.is_none())
+        !self.records.is_empty()
+            || !self.is_gone && !self.is_read() && (self.progress.is_behind || self.reader.is_none())
     }
 
     pub fn has_backlog(&self) -> bool {
@@ -174,8 +187,12 @@ impl Partition {
     }
 
     fn read(&mut self, now: Instant) {
+        if self.is_read() {
+            return;
+        }
         let Some(reader) = &mut self.reader else { return };
         let result = reader.read(&mut self.records);
+        self.records.truncate(self.records.partition_point(|record| offset(record) < self.end));
         let before = self.progress;
         let progress = reader.progress();
         if let Continuity::Checking(last) = self.continuity {
@@ -223,6 +240,7 @@ impl Partition {
         let rest = match confirmed {
             None => PartitionRest::Unknown,
             Some(_) if next.is_some() => PartitionRest::Records,
+            Some(_) if self.is_read() => PartitionRest::End,
             Some(_) if self.is_gone => PartitionRest::Nothing(Duration::MAX),
             Some(_) if self.reader.is_none() => PartitionRest::Unknown,
             Some(_) if self.progress.is_behind => PartitionRest::Records,
@@ -241,6 +259,8 @@ pub(super) struct PartitionBuffers {
     pub transcoder: Option<Transcoder>,
     /// When the server last reported all end offsets. `None` while it is unavailable.
     pub confirmed: Option<Instant>,
+    /// Whether it has all partitions of its period.
+    pub is_complete: bool,
     /// Whether a position has changed without a record.
     pub has_advanced: bool,
     /// See [`Partitions::take_incomplete`](crate::partitions::Partitions::take_incomplete).

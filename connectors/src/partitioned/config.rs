@@ -9,6 +9,7 @@ use crate::connector::{
 };
 use crate::error::{ConfigError, OpenError};
 use crate::partitions::{PartitionId, PartitionPosition, PartitionShare};
+use crate::period::Period;
 use crate::registry::RegistryConfig;
 use crate::schema::SchemaCompiler;
 use crate::settings::{ConnectorSettings, FOR_TABLE, READS_HEADERS, READS_KEY, SettingValue, WHOLE_MESSAGES};
@@ -104,6 +105,8 @@ pub(crate) struct ReaderConfig {
     #[cfg_attr(not(feature = "kafka"), expect(dead_code))]
     pub has_registry: bool,
     pub connect_timeout: Option<Duration>,
+    /// Set if the source ends.
+    pub period: Option<Period>,
 }
 
 impl ReaderConfig {
@@ -138,6 +141,7 @@ impl ReaderConfig {
             stored_age: Duration::ZERO,
             has_registry: settings.get("registry").is_some(),
             connect_timeout: None,
+            period: None,
         })
     }
 
@@ -256,7 +260,20 @@ impl<S: LogServer> SourceSetup for PartitionedSetup<S> {
         self.config.stored = positions.to_vec();
     }
 
+    fn read_period(&mut self, period: Period) -> bool {
+        // A table needs its earlier rows too.
+        for filter in self.config.filters.iter_mut().filter(|filter| filter.resumes) {
+            filter.start = StartPosition::Time(period.since);
+            filter.has_own_start = false;
+        }
+        self.config.period = Some(period);
+        self.config.commits = false;
+        self.config.skips_gaps = true;
+        true
+    }
+
     fn start_before(&mut self, filter: &str, time: SystemTime) {
+        let time = self.config.period.map_or(time, |period| time.max(period.since));
         for of in self.config.filters.iter_mut().filter(|of| of.text == filter) {
             let time = *of.needed_from.insert(of.needed_from.map_or(time, |known| known.min(time)));
             if of.rewinds() {

@@ -3,6 +3,7 @@
 //! A partition starts at the first of: its position in the checkpoint, those of the filters that it replaces, its committed
 //! offset, its beginning if it is new under a filter that was read before, and `start`.
 
+use super::config::TopicFilter;
 use super::edits::inherited;
 use super::gaps::{ServerRange, StalePartition};
 use super::source::SharedPartitions;
@@ -112,7 +113,8 @@ impl<S: LogServer> Driver<S> {
         loop {
             if shared.is_closing.load(Ordering::Acquire) {
                 self.recommitted_at = None;
-                return self.commit(log).await;
+                self.commit(log).await?;
+                return Ok(log.close().await?);
             }
             let result = attempts.within(ROUND_LIMIT, self.round(log, &mut readers)).await;
             (shared.wake)();
@@ -165,6 +167,7 @@ impl<S: LogServer> Driver<S> {
             let Listing { mut partitions, missing } = log.list(&known).await?;
             partitions.sort_unstable();
             self.discover(log, &partitions).await?;
+            self.shared.buffers.lock().is_complete |= self.shared.config.period.is_some() && missing.is_none();
             let recreated = self.shared.recreated(log).await?;
             for index in recreated.keys() {
                 self.shared.buffers.lock().partitions[*index].reader = None;
@@ -197,7 +200,7 @@ impl<S: LogServer> Driver<S> {
             known.insert(partition.id.clone());
         }
         let new: Vec<PartitionId> = listed.iter().filter(|id| !known.contains(id)).cloned().collect();
-        if new.iter().any(|id| config.owns::<S>(id)) {
+        if !shared.buffers.lock().is_complete && new.iter().any(|id| config.owns::<S>(id)) {
             let mut offsets = vec![None; new.len()];
             if config.commits && !config.forgets.load(Ordering::Relaxed) {
                 offsets = log.committed(&config.group, &new).await?;
@@ -254,12 +257,10 @@ impl<S: LogServer> Driver<S> {
             let own: Vec<_> = own.map(|(id, offset)| (id.clone(), offset.unwrap_or_else(|| starts[&id]))).collect();
             let incomplete = self.incomplete(log, &own).await?;
             shared.buffers.lock().incomplete.extend(incomplete);
-            for (id, offset) in own {
-                shared.add(heirs.remove(&id).unwrap_or(PartitionPosition {
-                    id,
-                    offset,
-                    ..PartitionPosition::default()
-                }));
+            let ends = self.period_ends(log, &own).await?;
+            for (index, (id, offset)) in own.into_iter().enumerate() {
+                let position = heirs.remove(&id).unwrap_or(PartitionPosition { id, offset, ..Default::default() });
+                shared.add(position, ends.get(index).copied());
             }
             shared.buffers.lock().has_advanced = true;
         }
@@ -283,6 +284,29 @@ impl<S: LogServer> Driver<S> {
             }
         }
         Ok(())
+    }
+
+    /// Returns the offsets at which these partitions end, if the source has a period, and reports those that begin later.
+    async fn period_ends(&self, log: &S::Log, starts: &[(PartitionId, u64)]) -> Result<Vec<u64>, Interruption> {
+        let config = &self.shared.config;
+        let Some(period) = config.period else { return Ok(Vec::new()) };
+        let ids: Vec<PartitionId> = starts.iter().map(|(id, _)| id.clone()).collect();
+        let mut expired = Vec::new();
+        for ((id, offset), first) in starts.iter().zip(log.offsets(&ids, StartPosition::Earliest).await?) {
+            // A history reports its own gaps, and a table's deleted records are mostly superseded ones.
+            let needs_all = |filter: &TopicFilter| filter.resumes && filter.needed_from.is_none();
+            if first > S::Log::FIRST_OFFSET
+                && *offset <= first
+                && config.filters.iter().any(|filter| needs_all(filter) && S::overlaps(&filter.text, &id.topic))
+            {
+                expired.push(id.to_string());
+            }
+        }
+        if !expired.is_empty() {
+            let expired = expired.join(", ");
+            self.report(format!("warning: records at the start of the period may have expired in {expired}"));
+        }
+        Ok(log.offsets(&ids, period.until.map_or(StartPosition::Latest, StartPosition::Time)).await?)
     }
 
     /// Returns the positions of the filters from which `new` ones may take subjects over.

@@ -111,6 +111,11 @@ pub(crate) trait PartitionLog: Send + Sync + 'static {
     /// Fetches the end offsets of the assigned partitions and updates their readers. Returns the ranges of offsets
     /// that a reader has passed, and that may have had records for it.
     fn refresh(&mut self) -> impl LogReply<Vec<(PartitionId, Range<u64>)>>;
+
+    /// Removes what its readers have created at the server, unless a group owns it.
+    fn close(&mut self) -> impl LogReply<()> {
+        async { Ok(()) }
+    }
 }
 
 pub(crate) struct Assignment {

@@ -34,9 +34,10 @@ pub(super) struct SharedPartitions {
 }
 
 impl SharedPartitions {
-    pub fn add(&self, position: PartitionPosition) {
+    pub fn add(&self, position: PartitionPosition, end: Option<u64>) {
         let rank = self.config.rank(&position.id.topic);
-        let partition = Partition::new(PartitionPosition { rank, ..position }, Instant::now());
+        let mut partition = Partition::new(PartitionPosition { rank, ..position }, Instant::now());
+        partition.end = end.unwrap_or(u64::MAX);
         let mark = partition.mark();
         let mut buffers = self.buffers.lock();
         buffers.partitions.push(partition);
@@ -100,11 +101,9 @@ impl PartitionedSource {
                         && config.rank(&other.id.topic).is_none_or(|now| Some(now) > rank)
                 };
                 let earlier: Vec<_> = config.stored.iter().filter(has_yielded).chain([position]).collect();
-                shared.add(if earlier.len() == 1 {
-                    position.clone()
-                } else {
-                    inherited(id.clone(), earlier, position.offset)
-                });
+                let position =
+                    if earlier.len() == 1 { position.clone() } else { inherited(id.clone(), earlier, position.offset) };
+                shared.add(position, None);
             }
         }
         let driver = Driver::new(server, shared.clone());
@@ -190,6 +189,15 @@ impl MessageSource for PartitionedSource {
 
     fn partitioned(&self) -> Option<&dyn Partitions> {
         Some(self)
+    }
+
+    fn has_ended(&self, filter: &str) -> bool {
+        if self.shared.config.period.is_none() {
+            return false;
+        }
+        let buffers = self.shared.buffers.lock();
+        let mut own = buffers.partitions.iter().filter(|partition| (self.overlaps)(filter, &partition.id.topic));
+        buffers.is_complete && own.all(Partition::has_ended)
     }
 
     fn stop(&self) {}

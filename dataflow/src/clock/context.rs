@@ -17,6 +17,8 @@ pub struct ClockMode {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum InputMode {
     Live,
+    /// The sources read a period of the past. Timers follow event time.
+    Past,
     /// An input file replaces every `.from`.
     Replay,
 }

@@ -1,10 +1,10 @@
 //! `timer(d, initial_delay: e)`: records at start + e + n·d, each before the record that reaches it.
 //!
-//! A replay uses event time: it starts at the first event, and nothing ticks after the last one. A live run uses the
+//! A run on past input uses event time: it starts at the first event, and nothing ticks after the last one. A live run uses the
 //! wall-clock times of chunks, starting with the first.
 
 use crate::batch::{Chunk, EventTypes, Rows, phase};
-use crate::clock::Progress;
+use crate::clock::{InputMode, Progress};
 use crate::column::{Column, from_values};
 use crate::interface::{Operator, OperatorContext};
 use crate::observe::gauge::StateFootprint;
@@ -71,7 +71,8 @@ impl Operator for Timer {
         context: &OperatorContext,
     ) -> Option<Rows> {
         // A live chunk has a single timestamp, so all due ticks precede its first record.
-        let cut = chunk.ticks.or(chunk.now.filter(|_| !context.clock_mode.is_replay())).map(|now| vec![now].into());
+        let now = if context.clock_mode.input == InputMode::Live { chunk.now } else { None };
+        let cut = chunk.ticks.or(now).map(|now| vec![now].into());
         let clocks = cut.as_ref().unwrap_or(&chunk.clocks);
         // Commands and the rows of table files have no clock.
         let first = clocks.times().iter().copied().find(|clock| *clock != crate::state::time::NEVER)?;

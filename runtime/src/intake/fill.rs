@@ -43,6 +43,9 @@ impl LiveIntake {
     }
 
     fn fill_alone(&self, state: &mut IntakeState, index: usize, now: Instant) {
+        if self.is_loaded_for_past(state, index) {
+            return self.note_end(state, index);
+        }
         self.poll_backlog(state, index, now);
         let paused = &state.tickets.paused;
         let is_paused = !paused.is_empty() && state.sources[index].sources().iter().any(|of| paused.contains_key(of));
@@ -121,14 +124,28 @@ impl LiveIntake {
     }
 
     fn note_end(&self, state: &mut IntakeState, index: usize) {
-        let Some(source) = state.sources[index].ended() else { return };
-        state.owes_chunk |= self.unread_history(state, index) && state.history.ended.insert(index);
-        let has_ended = |source: &OpenSource| source.ended().is_some() || source.polled().is_some();
-        if self.parts.keeps_time && state.sources.iter().all(has_ended) {
-            state.stop();
+        let ended = if self.is_loaded_for_past(state, index) {
+            state.sources[index].sources()
         } else {
-            self.clocks.lock().ended(source);
+            state.sources[index].ended()
+        };
+        if ended.is_empty() {
+            return;
         }
+        state.owes_chunk |= self.unread_history(state, index) && state.history.ended.insert(index);
+        let has_ended = |source: &OpenSource| source.ended() == source.sources() || source.polled().is_some();
+        if self.parts.keeps_time && state.sources.iter().all(has_ended) {
+            return state.stop();
+        }
+        let mut clocks = self.clocks.lock();
+        for source in ended {
+            clocks.ended(source);
+        }
+    }
+
+    /// Returns whether an endpoint is a polled table whose later rows cannot matter.
+    fn is_loaded_for_past(&self, state: &IntakeState, index: usize) -> bool {
+        self.parts.reads_past && state.sources[index].polled().is_some() && !state.load.is_in_progress()
     }
 
     /// Names the unit that has held back the input of others for longer than `limit`.

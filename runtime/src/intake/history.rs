@@ -115,7 +115,7 @@ impl LiveIntake {
             }
             let can_go_back = match &state.sources[inlet] {
                 OpenSource::Text(text) => !text.starts_at_end,
-                source => source.has_partitions(),
+                source => source.has_partitions() || self.parts.reads_past,
             };
             if let Some(overlap) = state.overlap(history, live).filter(|_| !can_go_back) {
                 overlap.add_incomplete(String::new());

@@ -104,6 +104,8 @@ pub struct IntakeParts {
     pub checkpoints: Option<Arc<Checkpoints>>,
     /// Whether the end of all files stops the run instead of ending event time.
     pub keeps_time: bool,
+    /// Whether the sources read a period of the past, in which only their records advance time, and no result is muted.
+    pub reads_past: bool,
     pub observers: Arc<IntakeObservers>,
     /// The sources whose initial table rows are awaited.
     pub loading: Vec<loading::LoadingSource>,
@@ -236,6 +238,9 @@ impl LiveIntake {
         clocks.resume(&from, parts.checkpointed_at, parts.clock.wall());
         if let Some(member) = &parts.member {
             clocks.restrict_to(member.layout().process, &member.units().sources);
+        }
+        if parts.reads_past {
+            clocks.remove_timers();
         }
         let decoder = Arc::new(Decoder::new(plan));
         decoder.readings().restore(&std::mem::take(&mut from.codecs));

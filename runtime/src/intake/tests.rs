@@ -24,6 +24,7 @@ fn parts() -> IntakeParts {
         pace: Arc::default(),
         checkpoints: None,
         keeps_time: false,
+        reads_past: false,
         observers: Arc::default(),
         loading: Vec::new(),
         connectors: Vec::new(),

@@ -303,6 +303,9 @@ impl LiveIntake {
             ..Chunk::default()
         };
         self.mark_history(state, &mut chunk);
+        if self.parts.reads_past {
+            chunk.history = None;
+        }
         chunk
     }
 

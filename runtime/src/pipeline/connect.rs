@@ -128,7 +128,7 @@ impl LivePipeline {
         watch: &ConnectionWatch,
         options: &PipelineOptions,
     ) -> Result<Option<Vec<OpenSource>>, PipelineError> {
-        let Some(mut histories) = self.open_histories(&mut sources, places, watch, options.connect_timeout)? else {
+        let Some(mut histories) = self.open_histories(&mut sources, places, watch, options)? else {
             return Ok(None);
         };
         let open = |(inlet, mut end): (usize, SourceEndpoint)| {

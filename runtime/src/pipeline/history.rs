@@ -1,6 +1,7 @@
 //! Opens the histories of a pipeline, whose ends determine where its live sources start.
 
 use super::LivePipeline;
+use super::options::PipelineOptions;
 use super::watch::ConnectionWatch;
 use crate::checkpoint::SourcePosition;
 use crate::intake::remote_end::RemoteEnd;
@@ -23,7 +24,7 @@ impl LivePipeline {
         ends: &mut [SourceEndpoint],
         places: &[SourcePosition],
         watch: &ConnectionWatch,
-        connect_timeout: Option<Duration>,
+        options: &PipelineOptions,
     ) -> Result<Option<BTreeMap<usize, OpenSource>>, PipelineError> {
         let mut opened = BTreeMap::new();
         for history in self.intake.histories() {
@@ -35,7 +36,7 @@ impl LivePipeline {
                 (stored, Box::new(|_| Ok(TimedRecords::default())))
             } else {
                 let mut setup = std::mem::replace(&mut end.setup, Box::new(RemoteEnd::default()));
-                setup.set_connect_timeout(connect_timeout);
+                setup.set_connect_timeout(options.connect_timeout);
                 // This makes a file source return its files.
                 if end.name.kind == "file" && !(setup.is_repeatable() && setup.sort()) {
                     return Err(InputError::History {
@@ -52,6 +53,7 @@ impl LivePipeline {
                     log: start.log.clone(),
                     stop: &self.stop,
                     wall: self.clock.wall(),
+                    period: options.period,
                 };
                 let Some(scanned) = scan.run(setup.open(0, hooks)?)? else { return Ok(None) };
                 scanned

@@ -32,7 +32,7 @@ use crate::wiring::{SourceEndpoint, Wiring};
 use parking_lot::Mutex;
 use rarog_connectors::connector::Incident;
 use rarog_connectors::error::OpenError;
-use rarog_dataflow::clock::ClockMode;
+use rarog_dataflow::clock::{ClockMode, InputMode};
 use rarog_dataflow::rt::PipelineJob;
 use rarog_dataflow::run::RunEnvironment;
 use rarog_dataflow::state::spill::RunSpill;
@@ -107,7 +107,10 @@ impl LivePipeline {
             host: host.clone(),
             env: env.clone(),
             intake: Arc::new(ObservedIntake { intake: intake.clone(), observers: observers.clone() }),
-            clock_mode: ClockMode::live(wiring.idle.len()),
+            clock_mode: ClockMode {
+                sources: wiring.idle.len(),
+                input: if options.period.is_some() { InputMode::Past } else { InputMode::Live },
+            },
             start,
         };
         let pipeline = Arc::new(LivePipeline {
@@ -206,7 +209,7 @@ impl<'o> Opening<'o> {
             stop,
             wakers,
             progress: Arc::new(progress),
-            report: Arc::new(report.posting_alerts()),
+            report: Arc::new(if options.period.is_some() { report } else { report.posting_alerts() }),
             history_progress: Arc::new(HistoryProgress::new(watch.log_hook())),
             watch,
             observers: Arc::default(),
@@ -277,6 +280,7 @@ impl<'o> Opening<'o> {
             pace: self.env.pace.clone(),
             checkpoints: self.checkpoints.clone(),
             keeps_time: options.keeps_time,
+            reads_past: options.period.is_some(),
             member: options.member.clone().map(|member| member as _),
             alarms: self.alarms.clone(),
             divided_ids: units.map(|units| intake::DividedIds { units, identity: self.identity }),

@@ -6,6 +6,7 @@ use crate::output::delivery::output_id::ProducerIdentity;
 use crate::pipeline::distributed::Member;
 use crate::support::clock::Clock;
 use rarog_connectors::client_identity::SuccessorCheck;
+use rarog_connectors::period::Period;
 use rarog_dataflow::observe::trace::RetentionBudget;
 use rarog_dataflow::state::spill::SpillPool;
 use std::path::PathBuf;
@@ -45,4 +46,14 @@ pub struct PipelineOptions {
     /// The memory budget of keyed state. Without it, all state stays in memory.
     pub spill: Option<Arc<SpillPool>>,
     pub clock: Clock,
+    /// Set if the pipeline is [wired for the past](crate::wiring::past).
+    pub period: Option<Period>,
+}
+
+impl PipelineOptions {
+    /// Returns the options of a pipeline that reads a period. Its results do not depend on how long that takes.
+    pub fn for_period(period: Period) -> PipelineOptions {
+        let connect_timeout = Some(Duration::from_secs(30));
+        PipelineOptions { period: Some(period), clock: Clock::stopped(), connect_timeout, ..Default::default() }
+    }
 }

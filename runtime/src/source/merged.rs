@@ -363,6 +363,7 @@ impl MergedSources {
             let state = match state.rest {
                 PartitionRest::Unknown => disconnected,
                 PartitionRest::Records => UnitState::Backlog,
+                PartitionRest::End => UnitState::Ended,
                 PartitionRest::Nothing(silence) if is_idle(silence) => UnitState::Idle,
                 PartitionRest::Nothing(_) => UnitState::CaughtUp,
             };

@@ -230,11 +230,18 @@ impl OpenSource {
         }
     }
 
-    /// Returns the plan's source if this text has ended.
-    pub fn ended(&self) -> Option<u32> {
+    /// Returns the plan's sources that have ended.
+    pub fn ended(&self) -> Vec<u32> {
         match self {
-            OpenSource::Messages(_) | OpenSource::Polled(_) => None,
-            OpenSource::Text(text) => text.has_ended().then_some(text.source()),
+            OpenSource::Messages(messages) => {
+                let has_ended = |source: &u32| {
+                    let mut routes = messages.routes.iter().filter(|route| route.source == *source);
+                    routes.all(|route| messages.source.has_ended(&route.filter))
+                };
+                messages.routes.iter().map(|route| route.source).filter(has_ended).collect()
+            }
+            OpenSource::Text(text) if text.has_ended() => vec![text.source()],
+            OpenSource::Text(_) | OpenSource::Polled(_) => Vec::new(),
         }
     }
 

@@ -31,6 +31,11 @@ impl VirtualClock {
 }
 
 impl Clock {
+    /// Returns a clock that stays at the current time.
+    pub fn stopped() -> Clock {
+        Clock::Virtual(Arc::new(VirtualClock::new(Clock::System.wall())))
+    }
+
     /// Returns whether time passes while a thread waits.
     pub fn is_real(&self) -> bool {
         matches!(self, Clock::System)

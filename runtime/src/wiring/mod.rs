@@ -8,6 +8,7 @@ pub mod ends;
 pub(crate) mod file_share;
 pub mod filled_in;
 pub mod first_names;
+pub mod past;
 pub mod relations;
 pub mod schemas;
 pub mod tables;

@@ -22,6 +22,7 @@ use rarog_runtime::pipeline::options::PipelineOptions;
 use rarog_runtime::pipeline::resume::{self, RunInput};
 use rarog_runtime::run::report::RunContext;
 use rarog_runtime::wiring::first_names::SessionNames;
+use rarog_runtime::wiring::past::wire_past;
 use rarog_runtime::wiring::wire;
 use std::error::Error;
 use std::sync::Arc;
@@ -68,7 +69,10 @@ impl LiveExecutor {
             filter_folder: options.filter_folder.clone(),
             ..of_run
         };
-        let mut wiring = wire(&client, &context.secrets, plan)?;
+        let mut wiring = match options.period {
+            Some(period) => wire_past(&client, &context.secrets, plan, period)?,
+            None => wire(&client, &context.secrets, plan)?,
+        };
         if wiring.sources.is_empty() && !has_timer(&wiring.plan) {
             return Err("no input: no stream has a .from; supply events with --input FILE".into());
         }

@@ -14,6 +14,7 @@ mod kafka_setup;
 mod kafka_upkeep;
 mod nats;
 mod nats_upkeep;
+mod past;
 #[cfg(feature = "kafka")]
 mod registry;
 #[cfg(feature = "kafka")]

@@ -179,8 +179,12 @@ impl SourceClocks {
             source.reader = Reader::Remote;
         }
         if member > 0 {
-            self.timers.clear();
+            self.remove_timers();
         }
+    }
+
+    pub(crate) fn remove_timers(&mut self) {
+        self.timers.clear();
     }
 
     /// Returns the report on each source that this member reads, without the backlog end.

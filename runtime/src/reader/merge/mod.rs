@@ -16,6 +16,7 @@ use crate::reader::FileProgress;
 use crate::reader::dataset::Dataset;
 use crate::support::error::InputError;
 use crate::support::stop::Stop;
+use rarog_connectors::period::Period;
 use rarog_connectors::text::NextBlock;
 use rarog_dataflow::decode::{RecordTimer, SourceFile, TextSyntax, TimedRecords};
 use rarog_dataflow::state::time::{FOREVER, NEVER};
@@ -23,6 +24,7 @@ use rarog_dataflow::text::{FileReader, Supply, TextFormat};
 use rarog_plan::plan::Plan;
 use std::collections::{HashSet, VecDeque};
 use std::io;
+use std::ops::RangeInclusive;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -107,13 +109,15 @@ pub struct FileMerge<S> {
     replaces_sources: bool,
     /// If `false`, the files are consecutive parts of one input, and are read in sequence.
     pub by_time: bool,
+    /// Records with other event times are skipped.
+    pub period: Option<Period>,
     /// Returns the Unix time in ns. Unless the run is live, no time is in the future.
     pub wall_clock: fn() -> i64,
     /// The size at which a result is complete.
     pub chunk_bytes: usize,
     /// Receives the notes on detected formats.
     log: Box<dyn Fn(&str) + Send + Sync>,
-    /// The notes on columnar files, which mostly have the same columns.
+    /// The notes that most files would repeat, such as those on the columns of columnar files.
     logged: HashSet<String>,
 }
 
@@ -129,6 +133,7 @@ impl<S: ByteSource> FileMerge<S> {
             last_size: (0, 0),
             replaces_sources: subscriptions.is_none(),
             by_time: true,
+            period: None,
             wall_clock: || FOREVER,
             chunk_bytes: CHUNK_BYTES,
             log,
@@ -265,9 +270,30 @@ impl<S: ByteSource> FileMerge<S> {
             if self.by_time {
                 self.timer.set_times(&mut file.records);
             }
+            if let Some(period) = self.period {
+                // Records without a time have that of the one before, which is 0 at the start.
+                let is_untimed = !file.records.is_empty() && file.records.iter().all(|record| record.time == 0);
+                let warning = "records without a timestamp are in no period";
+                if is_untimed && self.logged.insert(warning.into()) {
+                    (self.log)(&format!("warning: {}: {warning}", file.name));
+                }
+                file.records = within(std::mem::take(&mut file.records), &period.times());
+            }
         }
         Ok(())
     }
+}
+
+/// Returns the records with these times, in a queue of their own.
+pub(crate) fn within(mut records: TimedRecords, times: &RangeInclusive<i64>) -> TimedRecords {
+    if records.is_whole() && records.iter().all(|record| times.contains(&record.time)) {
+        return records;
+    }
+    let mut kept = TimedRecords::default();
+    while let Some(first) = records.first() {
+        if times.contains(&first.time) { _ = records.move_first(&mut kept) } else { records.drop_first() }
+    }
+    kept
 }
 
 /// The merged or sorted records of finite files.

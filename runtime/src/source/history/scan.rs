@@ -5,13 +5,14 @@ use super::recent::{MAX_RECENT, RecentEvents};
 use super::{HistoryCursor, HistoryPosition, HistoryProgress, HistorySource, LiveOverlap};
 use crate::reader::FileProgress;
 use crate::reader::dataset::Dataset;
-use crate::reader::merge::{ByteSource, CHUNK_RECORDS, FileMerge, OrderedRecords, SortedRecords, TieOrder};
+use crate::reader::merge::{ByteSource, CHUNK_RECORDS, FileMerge, OrderedRecords, SortedRecords, TieOrder, within};
 use crate::reader::text_format;
 use crate::reader::unpack::WholeFile;
 use crate::support::error::{HistoryError, InputError};
 use crate::support::stop::Stop;
 use rarog_connectors::connector::OpenConnectorSource;
 use rarog_connectors::file_input::FileSet;
+use rarog_connectors::period::Period;
 use rarog_connectors::text::{ByteBlock, LineFormat, NextBlock, TextSource};
 use rarog_dataflow::batch::Chunk;
 use rarog_dataflow::decode::{ComparedFields, Fingerprint, Fingerprinter, TimeCarry, TimedRecords};
@@ -42,6 +43,7 @@ pub(crate) struct HistoryScan<'s> {
     pub log: Arc<dyn Fn(&str) + Send + Sync>,
     pub stop: &'s Arc<Stop>,
     pub wall: i64,
+    pub period: Option<Period>,
 }
 
 struct ScannedHistory {
@@ -75,18 +77,6 @@ impl ByteSource for QueryRows {
         }
         Ok(NextBlock::End)
     }
-}
-
-/// Returns the records up to a time, in a queue of their own.
-fn up_to(mut records: TimedRecords, end: i64) -> TimedRecords {
-    if records.is_whole() && records.iter().all(|record| record.time <= end) {
-        return records;
-    }
-    let mut kept = TimedRecords::default();
-    while let Some(first) = records.first() {
-        if first.time <= end { _ = records.move_first(&mut kept) } else { records.drop_first() }
-    }
-    kept
 }
 
 impl ScannedHistory {
@@ -209,7 +199,10 @@ impl HistoryScan<'_> {
     }
 
     fn merge<S: ByteSource>(&self, log: Arc<dyn Fn(&str) + Send + Sync>) -> FileMerge<S> {
-        FileMerge::new(self.plan, Some(&self.history.route.subscriptions), Box::new(move |line| log(line)))
+        let mut merge =
+            FileMerge::new(self.plan, Some(&self.history.route.subscriptions), Box::new(move |line| log(line)));
+        merge.period = self.period;
+        merge
     }
 
     fn files(
@@ -337,7 +330,7 @@ fn after(
         loop {
             let records = ordered.next_records(if cursor.is_reached() { most } else { most.max(CHUNK_RECORDS) })?;
             let has_ended = records.is_empty();
-            let mut records = up_to(records, end);
+            let mut records = within(records, &(NEVER..=end));
             cursor.skip(&mut records);
             if !cursor.is_reached() && (has_ended || !records.is_empty()) {
                 return Err(InputError::History { connector: connector.clone(), error: HistoryError::Changed });
