@@ -15,7 +15,6 @@
 pub mod checkpoint;
 pub mod inference;
 pub mod intake;
-pub mod migrate;
 pub mod order;
 pub mod output;
 pub mod pipeline;

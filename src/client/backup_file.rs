@@ -10,7 +10,7 @@ use bytes::Bytes;
 use rarog_dataflow::state::files::temporary_file;
 use rarog_dataflow::state::spill::SEGMENT_BYTES;
 use rarog_runtime::checkpoint::CheckpointFormatError;
-use rarog_runtime::migrate::replicas::{combine_copies, split_copies};
+use rarog_runtime::checkpoint::migrate::replicas::{combine_copies, split_copies};
 use std::fs::File;
 use std::io::{self, Write};
 use std::ops::Range;

@@ -1,21 +1,15 @@
 //! A checkpoint as it is sent and stored.
-//!
-//! ```text
-//!   "RAROGCC1" | crc32 of the rest | postcard: pipeline, id, segments, content
-//! ```
-//! The digit is the version. In version 2, the number of spilled segments follows, and in version 3 the role too.
 
+use crate::migrate;
+use crate::sealed::{opened, sealed};
 use crate::segment::{SegmentId, SpilledSegments};
 use bytes::Bytes;
 use rarog_model::ids::{EpochNumber, PipelineKey, WorkerId};
 use rarog_model::state::CheckpointId;
-use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
-const MAGIC: &[u8; 8] = b"RAROGCC1";
-const MAGIC_WITH_SPILLED: &[u8; 8] = b"RAROGCC2";
-const MAGIC_WITH_ROLE: &[u8; 8] = b"RAROGCC3";
+const MAGIC: &[u8; 8] = b"RAROGCC3";
 
 /// A checkpoint of a pipeline.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -27,9 +21,7 @@ pub struct CheckpointCopy {
     /// The rest of its content.
     pub content: Bytes,
     /// The number of spilled segments.
-    #[serde(skip)]
     pub spilled: usize,
-    #[serde(skip)]
     pub role: CheckpointRole,
 }
 
@@ -88,45 +80,17 @@ impl CheckpointCopy {
     }
 
     pub fn encode(&self) -> Bytes {
-        match (&self.role, self.spilled) {
-            (CheckpointRole::Whole, 0) => sealed(MAGIC, self),
-            (CheckpointRole::Whole, spilled) => sealed(MAGIC_WITH_SPILLED, &(self, spilled)),
-            (role, spilled) => sealed(MAGIC_WITH_ROLE, &(self, spilled, role)),
-        }
+        sealed(MAGIC, self)
     }
 
     /// Deserializes a copy, or returns a human-readable error.
     pub fn decode(bytes: &[u8]) -> Result<CheckpointCopy, String> {
-        match bytes.first_chunk() {
-            Some(MAGIC_WITH_SPILLED) => {
-                opened(MAGIC_WITH_SPILLED, bytes).map(|(copy, spilled)| CheckpointCopy { spilled, ..copy })
-            }
-            Some(MAGIC_WITH_ROLE) => {
-                opened(MAGIC_WITH_ROLE, bytes).map(|(copy, spilled, role)| CheckpointCopy { spilled, role, ..copy })
-            }
-            _ => opened(MAGIC, bytes),
+        if bytes.starts_with(MAGIC) {
+            return opened(MAGIC, bytes);
         }
+        let ((pipeline, id, segments, content), spilled) = migrate::whole_copy(bytes)?;
+        Ok(CheckpointCopy { pipeline, id, segments, content, spilled, role: CheckpointRole::Whole })
     }
-}
-
-/// Serializes a value, prefixed with a magic number and a checksum.
-pub(crate) fn sealed(magic: &[u8; 8], content: &impl Serialize) -> Bytes {
-    let body = postcard::to_vec(content).expect("serializing to memory cannot fail");
-    let mut bytes = Vec::with_capacity(magic.len() + 4 + body.len());
-    bytes.extend_from_slice(magic);
-    bytes.extend_from_slice(&crc32fast::hash(&body).to_le_bytes());
-    bytes.extend_from_slice(&body);
-    bytes.into()
-}
-
-/// Verifies the magic number and checksum and deserializes the value, or returns a human-readable error.
-pub(crate) fn opened<T: DeserializeOwned>(magic: &[u8; 8], bytes: &[u8]) -> Result<T, String> {
-    let body = bytes.strip_prefix(magic).ok_or("not a checkpoint of this version")?;
-    let (crc, body) = body.split_first_chunk::<4>().ok_or("the checkpoint is truncated")?;
-    if crc32fast::hash(body) != u32::from_le_bytes(*crc) {
-        return Err("checksum mismatch".into());
-    }
-    postcard::from_bytes(body).map_err(|error| format!("invalid content: {error:?}"))
 }
 
 /// The content of a checkpoint. Its concatenated parts form an [`Assignment::state`].
@@ -202,6 +166,16 @@ mod tests {
             let is_in_checksum = (MAGIC.len()..MAGIC.len() + 4).contains(&at);
             assert_fails(CheckpointCopy::decode(&bytes[..at]), if is_in_checksum { "truncated" } else { reason });
         }
+    }
+
+    #[test]
+    fn earlier_versions_are_whole_checkpoints() {
+        let (pipeline, id) = (PipelineKey::new(Uuid::nil(), "p", 0), CheckpointId { epoch: 3, chunk: 7 });
+        let whole = CheckpointCopy { segments: vec![SegmentId::of(b"a")], ..CheckpointCopy::sample(pipeline, id, &[]) };
+        let fields = (&whole.pipeline, whole.id, &whole.segments, &whole.content);
+        assert_eq!(CheckpointCopy::decode(&sealed(b"RAROGCC1", &fields)).as_ref(), Ok(&whole));
+        let with_spilled = CheckpointCopy::decode(&sealed(b"RAROGCC2", &(fields, 1_usize)));
+        assert_eq!(with_spilled, Ok(CheckpointCopy { spilled: 1, ..whole }));
     }
 
     #[test]

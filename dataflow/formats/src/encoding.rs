@@ -111,6 +111,10 @@ impl TextDecoder {
     }
 
     fn push_undecided(&mut self, input: &[u8], is_last: bool, text: &mut Vec<u8>) {
+        // The standard library checks this in a quarter of the instructions.
+        if self.undecided.is_empty() && input.is_ascii() {
+            return text.extend_from_slice(input);
+        }
         let ascii = if self.undecided.is_empty() { Encoding::ascii_valid_up_to(input) } else { 0 };
         text.extend_from_slice(&input[..ascii]);
         self.undecided.extend_from_slice(&input[ascii..]);

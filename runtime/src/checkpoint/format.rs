@@ -141,7 +141,7 @@ impl Checkpoint {
         }
         match parse_json::<StoredFormat>(manifest)?.format {
             FORMAT => Checkpoint::read_parts(parse_json(manifest)?, rest, read_runs),
-            format => migrate::read(format, manifest, rest),
+            format => migrate::formats::read(format, manifest, rest),
         }
     }
 

@@ -21,7 +21,7 @@ mod log;
 mod loss_policy;
 mod machine;
 mod manifest;
-pub(crate) mod migrate;
+pub mod migrate;
 mod output;
 mod parts;
 mod pauses;

@@ -1,6 +1,7 @@
 //! Resumes a pipeline from a checkpoint: restores the position in its `--input` files, or those of its sources by name.
 
 use super::edit::{CarriedPosition, carry_over};
+use crate::checkpoint::migrate::replicas::unfinished_rescale;
 use crate::checkpoint::{
     self, Checkpoint, CheckpointError, CheckpointFormatError, CheckpointSettings, CheckpointStorage, Checkpoints,
     FilePosition, InheritedParts, InitialState, InputPosition, LivePosition, LossPolicy, OutputPosition, PartSource,
@@ -9,7 +10,6 @@ use crate::checkpoint::{
 };
 use crate::intake::LiveIntake;
 use crate::intake::loading::LoadingSource;
-use crate::migrate::replicas::unfinished_rescale;
 use crate::run::replay::MergedInputs;
 use crate::support::reporter::Reporter;
 use crate::wiring::{SourceEndpoint, SourceRoute, Wiring};

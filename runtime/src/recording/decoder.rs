@@ -2,7 +2,7 @@
 
 use super::format::{ChunkHeader, REJECTED, RecordedChunk, RecordedLine, RejectedRecord, TextTime};
 use super::sources::RecordedSources;
-use crate::migrate::replicas::{FOREIGN, ReplicaReplay};
+use crate::checkpoint::migrate::replicas::{FOREIGN, ReplicaReplay};
 use crate::wiring::DEFAULT_IDLE;
 use rarog_dataflow::batch::{Chunk, IdleClock};
 use rarog_dataflow::decode::{

@@ -7,7 +7,7 @@
 //! {"@topic":"b","ts":1767225599000}
 //! ```
 
-use crate::migrate::replicas::RecordedReplica;
+use crate::checkpoint::migrate::replicas::RecordedReplica;
 use crate::wiring::Wiring;
 use rarog_dataflow::batch::{Chunk, ChunkSender, IdleClock};
 use rarog_dataflow::clock::history::ChunkHistory;

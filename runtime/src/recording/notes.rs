@@ -9,6 +9,7 @@
 //! ```
 //! `#found` is a row that a lookup has fetched for the chunk of that time, and `#unfetched` says why it could not. A stream's second `.enrich` is `Priced/2`.
 
+use crate::checkpoint::migrate::answers::add_integer_keys;
 use crate::support::error::InputError;
 use crate::support::reporter::on_one_line;
 use rarog_dataflow::table::TableExport;
@@ -145,6 +146,7 @@ impl RecordedNotes {
                 });
             }
         }
+        notes.answers.values_mut().for_each(add_integer_keys);
         Ok(notes)
     }
 }

@@ -6,7 +6,7 @@ use super::format::{
 };
 use super::snapshot::RecordedSnapshot;
 use super::sources::RecordedSources;
-use crate::migrate::replicas::FOREIGN;
+use crate::checkpoint::migrate::replicas::FOREIGN;
 use crate::support::error::InputError;
 use crate::support::reporter::{Reporter, on_one_line};
 use rarog_dataflow::clock::ClockMode;

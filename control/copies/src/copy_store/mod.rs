@@ -831,7 +831,7 @@ mod tests {
         let disk = Arc::new(MemoryDisk::new());
         store(&open(&disk), vec![copy(1, 1, &[]), copy(1, 2, &[])]).await;
         let newest = file_name(&key(), CheckpointId { epoch: 1, chunk: 2 });
-        disk.replace(&newest, b"RAROGCC1 is not all").expect("the disk works");
+        disk.replace(&newest, b"RAROGCC3 is not all").expect("the disk works");
         let found = open(&disk).find(key(), 2).await.expect("the disk works");
         assert_eq!(found, [CheckpointId { epoch: 1, chunk: 1 }]);
         assert!(disk.read(&newest).expect("the disk works").is_none());

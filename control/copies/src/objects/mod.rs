@@ -18,8 +18,9 @@ mod names;
 #[cfg(test)]
 mod tests;
 
-use crate::checkpoint_copy::{CheckpointCopy, is_superseded, opened, sealed};
+use crate::checkpoint_copy::{CheckpointCopy, is_superseded};
 use crate::copy_store::{CopyVerdict, KEPT, SEGMENT_GRACE};
+use crate::sealed::{opened, sealed};
 use crate::segment::{ReadFailure, Segment, SegmentId};
 use bytes::Bytes;
 use futures_util::{StreamExt, stream};

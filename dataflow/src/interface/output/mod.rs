@@ -83,6 +83,7 @@ impl OperatorOutput {
 }
 
 /// Returns the memory that a value adds to its row, in rows.
+#[inline]
 pub fn extra_weight(value: &Value) -> usize {
     match value {
         Value::Array(elements) => elements.len() / ELEMENTS_PER_ROW,

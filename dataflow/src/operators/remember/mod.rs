@@ -124,46 +124,49 @@ impl Remember {
         let mut weight = 0;
         let mut last_weight = 0;
         for row in first..rows.len() {
-            let is_full = last_weight >= HEAVY_ROW || context.should_pause(weight);
-            if row > first && is_full && context.can_pause() && rows.pos[row] != rows.pos[row - 1] {
+            if weight > 0
+                && (last_weight >= HEAVY_ROW || context.should_pause(weight))
+                && context.can_pause()
+                && rows.pos[row] != rows.pos[row - 1]
+            {
                 *end = row;
                 break;
             }
             let (KeyState { previous, trail }, w) = touch(&mut self.values, keys, rows, row, progress);
             let mut trailing = self.trailing.as_mut().map(|calls| calls.begin(trail, rows.time[row], w));
-            for index in 0..self.items.len() + 1 {
-                let item = self.items.get(index);
-                if let Some((RowExpr::Interpreted(expr), Some(place))) = item.zip(self.movable.get(index).copied())
+            for (item, movable) in self.items.iter().zip(&self.movable) {
+                let value = if let RowExpr::Interpreted(expr) = item
+                    && let Some(place) = *movable
                     && let Some(value) = previous.get_mut(place as usize).map(std::mem::take)
                 {
                     let record = RowRecord { rows, layout, row, parts: &[&items, previous] };
-                    let value = self.evaluator.eval(expr, &MovingRecord { record, place, value: Cell::new(value) });
-                    items.push(value);
-                    continue;
-                }
-                let record = RowRecord { rows, layout, row, parts: &[&items, previous] };
-                let results = trailing.as_mut().map_or(&[][..], |of| of.evaluate(&record, &mut self.evaluator));
-                let record = RowRecord { parts: &[&items, previous, results], ..record };
-                if let Some(item) = item {
-                    let value = item.eval(&mut self.evaluator, &record);
-                    items.push(value);
+                    self.evaluator.eval(expr, &MovingRecord { record, place, value: Cell::new(value) })
                 } else {
-                    next.reserve_exact(self.previous.len());
-                    for expr in &self.previous {
-                        next.push(expr.eval(&mut self.evaluator, &record));
-                    }
-                }
+                    let record = RowRecord { rows, layout, row, parts: &[&items, previous] };
+                    let results = trailing.as_mut().map_or(&[][..], |of| of.evaluate(&record, &mut self.evaluator));
+                    item.eval(&mut self.evaluator, &RowRecord { parts: &[&items, previous, results], ..record })
+                };
+                items.push(value);
+            }
+            let record = RowRecord { rows, layout, row, parts: &[&items, previous] };
+            let results = trailing.as_mut().map_or(&[][..], |of| of.evaluate(&record, &mut self.evaluator));
+            let record = RowRecord { parts: &[&items, previous, results], ..record };
+            if next.len() != self.previous.len() {
+                next = vec![Value::Null; self.previous.len()];
+            }
+            for (value, expr) in next.iter_mut().zip(&self.previous) {
+                *value = expr.eval(&mut self.evaluator, &record);
             }
             if let Some(trailing) = trailing {
                 trailing.finish();
             }
             std::mem::swap(previous, &mut next);
-            next.clear();
-            last_weight = items.iter().map(extra_weight).sum();
-            weight += last_weight;
+            last_weight = 0;
             for (column, value) in columns.iter_mut().zip(items.drain(..)) {
+                last_weight += extra_weight(&value);
                 column.push(value);
             }
+            weight += last_weight;
             if self.evaluator.limit_hit() {
                 self.evaluator.reset();
                 hits.push(row as u32);

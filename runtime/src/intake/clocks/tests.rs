@@ -230,7 +230,7 @@ fn silence_is_inferred_from_checkpoints_of_0_2_0() {
         let stored = format!(r#"{{"name":"in","offset":0,"records":0,"time":0,"batch":0,"clock":{clock}}}"#);
         let sources = vec![serde_json::from_str(&stored).expect("it is a position")];
         let mut position = LivePosition { sources, ..LivePosition::default() };
-        crate::checkpoint::migrate::infer_silences(&mut position, 105 * SECOND);
+        crate::checkpoint::migrate::formats::infer_silences(&mut position, 105 * SECOND);
         let mut clocks = resumed(position.sources.remove(0), start);
         assert_eq!(clocks.marks(start), None);
         clocks.set_backlog(&[0], Backlog::Read, start);

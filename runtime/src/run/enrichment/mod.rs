@@ -155,10 +155,8 @@ impl Enrichment {
         let recorded = recorded.entry(request.node).or_default();
         // Keep the last result of each key, in case the program looks it up more often than recorded.
         let mut next = |key: &Arc<str>| {
-            // Version 0.2.0 recorded the key 1.0 with its fraction.
-            let key = if recorded.contains_key(key) { key.clone() } else { format!("{key}.0").into() };
             let answer = recorded
-                .get_mut(&key)
+                .get_mut(key)
                 .and_then(|all| if all.len() > 1 { all.pop_front() } else { all.front().cloned() });
             answer.unwrap_or_else(|| EnrichAnswer::error("the recording has no answer for this key"))
         };

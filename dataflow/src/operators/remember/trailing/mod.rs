@@ -233,6 +233,7 @@ pub struct RecordStep<'t> {
 
 impl RecordStep<'_> {
     /// Evaluates the calls that need only the items so far, and returns the results by [`Remember::trailing`].
+    #[inline(always)]
     pub fn evaluate(&mut self, record: &RowRecord, evaluator: &mut RowEvaluator) -> &[Value] {
         let TrailingCalls { calls, arguments, results, .. } = &mut *self.calls;
         let Trail { retained: RetainedRecords { times, series, .. }, end, calls: states } = &mut *self.trail;

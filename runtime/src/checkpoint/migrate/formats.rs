@@ -3,9 +3,9 @@
 //!
 //! Invariant: the result is a checkpoint in [`FORMAT`], so it can be written again.
 
-use super::error::CheckpointFormatError;
-use super::format::{Checkpoint, attachment, parse_json, read_runs};
-use super::manifest::{FORMAT, InputPosition, LivePosition, Manifest, StatePart};
+use crate::checkpoint::error::CheckpointFormatError;
+use crate::checkpoint::format::{Checkpoint, attachment, parse_json, read_runs};
+use crate::checkpoint::manifest::{FORMAT, InputPosition, LivePosition, Manifest, StatePart};
 use rarog_dataflow::migrate::spilled_states_of_0_4_0;
 use serde::Deserialize;
 
@@ -29,7 +29,7 @@ struct SpilledManifestOf050 {
 }
 
 /// Parses a checkpoint, given its header and the bytes that follow it.
-pub(super) fn read(format: u32, header: &[u8], rest: &[u8]) -> Result<Checkpoint, CheckpointFormatError> {
+pub(crate) fn read(format: u32, header: &[u8], rest: &[u8]) -> Result<Checkpoint, CheckpointFormatError> {
     let manifest = match format {
         WITHOUT_OUTPUTS | WITH_OUTPUTS | WITH_HEADERS => parse_json(header)?,
         WITH_SEGMENTS | WITH_DEADLINES => {

@@ -1,3 +1,0 @@
-//! Converts what earlier releases have stored.
-
-pub mod replicas;
