@@ -46,7 +46,7 @@ pub fn apply(args: &ApplyArgs) -> Result<(), Failure> {
         let plans = project.compile(&of_cluster)?;
         let before = client.find(&format!("{GROUPS}/{}", segment(&project.group.name)))?;
         let diff = GroupDiff::of(&project.group, &project.connectors, &plans, before, &of_cluster)?;
-        diff.add_losses(&mut losses);
+        diff.add_losses(&client, &mut losses)?;
         diffs.push(diff);
     }
     let query = losses.decide(args.losses)?;

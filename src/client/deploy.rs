@@ -31,7 +31,7 @@ pub fn deploy(args: &DeployArgs) -> Result<(), Failure> {
     // The coordinator explains a program that does not compile.
     let plans = plans::plans(&client, &request.spec().pipelines)?;
     if let Some(diff) = diff.as_ref().filter(|_| plans.len() == request.pipelines.len()) {
-        diff.add_losses(&mut losses);
+        diff.add_losses(&client, &mut losses)?;
     }
     let path = format!("{GROUPS}?replace={}&{}", args.replace, losses.decide(args.losses)?);
     let mut group: GroupView = client.change(Method::POST, &path, Some(&json!(request)))?;

@@ -79,7 +79,8 @@ pub fn rollback(args: &RollbackArgs) -> Result<(), Failure> {
         let changed =
             if changed.is_empty() { "nothing differs".into() } else { format!("it changes {}", shown(&changed)) };
         say_line!("rolling back from revision {} to {}: {changed}", current.revision, target.revision);
-        diff.insert(super::diff::of_request(&client, client.get(&path)?, &target.group)?).add_losses(&mut losses);
+        diff.insert(super::diff::of_request(&client, client.get(&path)?, &target.group)?)
+            .add_losses(&client, &mut losses)?;
     }
     let query = losses.decide(args.losses)?;
     if let Some(diff) = diff {

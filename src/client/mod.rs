@@ -28,6 +28,7 @@ mod letter_holders;
 mod list;
 mod losses;
 mod members;
+mod migrate;
 mod moves;
 mod names;
 mod plans;

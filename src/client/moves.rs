@@ -2,6 +2,7 @@
 
 use super::call::{ClusterClient, GROUPS, WORKERS, segment};
 use super::losses::Losses;
+use super::migrate::{add_losses, redistributes};
 use super::wait::{PollResult, until, until_running};
 use super::wording::because;
 use super::{diff, names};
@@ -10,8 +11,8 @@ use crate::failure::Failure;
 use crate::stdout;
 use axum::http::Method;
 use rarog_api::types::{
-    DrainRequest, GroupView, MigrateRequest, MigrationProgress, MigrationStarted, MigrationView, PipelineStatus,
-    Rebalanced, RescaleRequest, WorkerView,
+    DrainRequest, GroupView, MigrateRequest, MigrationProgress, MigrationStarted, MigrationView, PipelineSpecView,
+    PipelineStatus, Rebalanced, RescaleRequest, WorkerView,
 };
 use rarog_model::ids::Uuid;
 use rarog_model::state::WorkerStatus;
@@ -67,7 +68,14 @@ pub fn rescale(args: &RescaleArgs) -> Result<(), Failure> {
     let threads = args.parallelism.threads;
     let body =
         json!(RescaleRequest { workers, threads, replicas: args.replicas, partition_key: args.partition_key.clone() });
-    let query = Losses::default().decide(args.losses)?;
+    let is_redistributed = |old: &&PipelineSpecView| {
+        let key = args.partition_key.as_deref().or(old.partition_key.as_deref());
+        old.name == named.name && redistributes(old, args.replicas.unwrap_or(old.replicas), key)
+    };
+    let redistributed: Vec<_> = named.group.pipelines.iter().filter(is_redistributed).cloned().collect();
+    let mut losses = Losses::default();
+    add_losses(&client, &named.group.name, &redistributed, &mut losses)?;
+    let query = losses.decide(args.losses)?;
     let mut group: GroupView = client.ensure(Method::PUT, &format!("{path}?{query}"), Some(&body))?;
     diff::warn(&group);
     if args.changing.wait {

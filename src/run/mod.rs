@@ -54,7 +54,7 @@ fn known_connectors(args: &RunArgs, pipelines: &[NamedPlan]) -> Result<(), Failu
 }
 
 fn run(args: &RunArgs, pipelines: Vec<NamedPlan>) -> Result<(), Failure> {
-    if let Some(period) = args.period.period().map_err(Failure::usage)? {
+    if let Some(period) = args.period.period(args.files.time_zone.as_ref()).map_err(Failure::usage)? {
         past::run(args, pipelines, period)
     } else if args.files.input.is_empty() {
         let programs: Vec<PathBuf> = args.file.iter().chain(&args.programs).cloned().collect();

@@ -235,7 +235,7 @@ impl SourceSetup for ReadFile {
     }
 
     fn read_period(&mut self, period: Period) -> bool {
-        self.0.follows = false;
+        self.0.has_rotated = std::mem::take(&mut self.0.follows);
         self.0.starts_at_end = false;
         self.0.period = Some(period);
         self.is_repeatable() && self.sort()

@@ -32,6 +32,8 @@ pub struct FileSet {
     pub sorts: bool,
     /// Restricts the event times of its records. It applies only if they are sorted.
     pub period: Option<Period>,
+    /// Whether the files that rotation has left beside the listed ones are sorted with them.
+    pub has_rotated: bool,
     /// The directory before the first wildcard, or else the path.
     within: PathBuf,
     policy: AccessPolicy,
@@ -48,6 +50,7 @@ impl FileSet {
             starts_at_end,
             sorts: false,
             period: None,
+            has_rotated: false,
             within,
             policy: AccessPolicy::default(),
         }

@@ -203,7 +203,9 @@ impl MessageSource for PartitionedSource {
     fn stop(&self) {}
 
     fn close(&self, timeout: Duration) {
-        if !timeout.is_zero() && self.state() == ConnectionState::Connected {
+        // A period can end during the first round, which has not yet reported the connection.
+        let has_reached_server = self.state() == ConnectionState::Connected || self.shared.buffers.lock().is_complete;
+        if !timeout.is_zero() && has_reached_server {
             self.shared.is_closing.store(true, Ordering::Release);
             self.shared.urgent.notify_one();
             self.task.wait(timeout);

@@ -268,6 +268,25 @@ impl FeedStart {
         Some(TrackedFile::open(path, progress.offset, true).ok()?.identify(progress))
     }
 
+    /// Returns the rotated files that are not `listed` themselves, oldest first, each with its log.
+    fn rotated(&self, listed: &[PathBuf]) -> Vec<(PathBuf, PathBuf)> {
+        let matcher = PathMatcher::new(&self.set.path);
+        let folders: BTreeSet<&Path> = listed.iter().filter_map(|path| path.parent()).collect();
+        let listed: HashSet<&PathBuf> = listed.iter().collect();
+        let mut found = Vec::new();
+        for (log, files) in folders.into_iter().flat_map(|folder| rotated_files(&self.set, &matcher, folder)) {
+            for file in files.into_iter().filter(|file| !listed.contains(&file.path)) {
+                if file.is_ambiguous {
+                    let [path, log] = [&file.path, &log].map(|path| path.display());
+                    (self.log)(&format!("warning: {path} is not read, because it may be another log than {log}"));
+                } else {
+                    found.push((file.path, log.clone()));
+                }
+            }
+        }
+        found
+    }
+
     /// Lists the files for a merge. They must exist, unless they are followed.
     pub fn list<S: ByteSource>(&self, merge: &mut FileMerge<S>) -> Result<Vec<PathBuf>, InputError> {
         let paths = Arc::make_mut(&mut merge.dataset).list(&self.set)?;
@@ -280,9 +299,14 @@ impl FeedStart {
 
 fn sort(start: &FeedStart, out: &FeedSender) -> Result<(), InputError> {
     let mut merge = start.merge();
-    for path in if start.set.is_glob() { start.list(&mut merge)? } else { vec![start.set.path.clone()] } {
+    let listed = if start.set.is_glob() { start.list(&mut merge)? } else { vec![start.set.path.clone()] };
+    let mut files = if start.set.has_rotated { start.rotated(&listed) } else { Vec::new() };
+    files.extend(listed.into_iter().map(|path| (path.clone(), path)));
+    for (path, log) in files {
         let reader = WholeFile::open(&path).map_err(|error| InputError::file(&path, error))?;
-        merge.add(&path.to_string_lossy(), reader, start.format(&path), FileProgress::default());
+        // Fields of the path are those of the log.
+        let name = if is_compressed(&path) { &log } else { &path };
+        merge.add(&name.to_string_lossy(), reader, start.format(&log), FileProgress::default());
     }
     let mut sorted = OrderedRecords::new(merge, true, &Stop::default())?;
     out.send_all(|most| sorted.next_records(most))

@@ -1,7 +1,9 @@
 //! Compares a project with the deployed group.
 
 use super::account::announce;
+use crate::client::call::ClusterClient;
 use crate::client::losses::Losses;
+use crate::client::migrate;
 use crate::client::names::base;
 use crate::client::plans;
 use crate::client::project::known_connectors;
@@ -40,6 +42,9 @@ pub struct GroupDiff {
     pub other_routes: bool,
     pub connectors: Vec<ConnectorDiff>,
     pub pipelines: Vec<PipelineDiff>,
+    /// See [`migrate::redistributes`].
+    #[serde(skip)]
+    redistributed: Vec<PipelineSpecView>,
 }
 
 #[derive(Debug, Serialize)]
@@ -93,6 +98,11 @@ impl GroupDiff {
             .filter(|old| plans::plan(&old.source, &known).is_none())
             .map(|old| old.wanted.name.clone())
             .collect();
+        let is_redistributed = |old: &&PipelineSpecView| {
+            let new = group.pipelines.iter().find(|new| *new.name == *old.name);
+            new.is_some_and(|new| migrate::redistributes(old, new.replicas, new.partition_key.as_deref()))
+        };
+        let redistributed = running.iter().map(|old| &old.wanted).filter(is_redistributed).cloned().collect();
         let mut pipelines = Vec::new();
         let state = |name: &str| running.iter().find(|old| old.wanted.name == name).map(|old| old.wanted.state);
         let settings = |name: &str| PipelineSettings { state: state(name).unwrap_or_default(), ..Default::default() };
@@ -119,13 +129,15 @@ impl GroupDiff {
             other_routes: group.routes != routes,
             connectors: connectors.collect(),
             pipelines,
+            redistributed,
         })
     }
 
-    pub fn add_losses(&self, losses: &mut Losses) {
+    pub fn add_losses(&self, client: &ClusterClient, losses: &mut Losses) -> Result<(), Failure> {
         for diff in &self.pipelines {
             losses.add(&format!("{}/{}", self.group, diff.pipeline), diff.account.losses(), diff.state);
         }
+        migrate::add_losses(client, &self.group, &self.redistributed, losses)
     }
 
     /// Prints what is removed, dropped, read again or left cold.

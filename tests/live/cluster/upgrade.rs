@@ -2,7 +2,7 @@
 
 use crate::live::cluster::TIMEOUT;
 use crate::live::cluster::backups::{COUNTS, Counting, KEYS};
-use crate::live::cluster::commands::{rarog, wait_until_well};
+use crate::live::cluster::commands::{rarog, try_rarog, wait_until_well};
 use rarog_testkit::Publisher;
 use rarog_testkit::cluster::{Cluster, Layout, wait_until};
 use rarog_testkit::rest::Rest;
@@ -111,13 +111,18 @@ fn rolling_upgrade_keeps_the_counts_of_keyed_replicas() {
         (replicas.len() == 3 && replicas.iter().all(|replica| replica["status"] == "running")).then_some(())
     });
     assert_eq!(fixture.round(), [1; KEYS]);
+    let refused = try_rarog(&fixture.cluster, &["rescale", "counts", "--replicas", "1"]);
+    assert!(refused.0 != 0 && format!("{refused:?}").contains("their own command line"), "{refused:?}");
     for index in 0..COORDINATORS {
         upgrade_server(&mut fixture.cluster, index);
-        assert_eq!(fixture.round(), [2 + index as u64; KEYS]);
+        // Only the content of its last message shows where a session has stopped, so the rounds must differ.
+        fixture.publish(&index.to_string());
+        assert_eq!(fixture.next_counts(), [2 + index as u64; KEYS]);
     }
+    // The producers pause until the replicas are merged.
     for index in COORDINATORS..SERVERS {
         upgrade_server(&mut fixture.cluster, index);
-        assert_eq!(fixture.round(), [2 + index as u64; KEYS]);
     }
+    assert_eq!(fixture.round(), [2 + COORDINATORS as u64; KEYS]);
     wait_until_well(&fixture.cluster);
 }

@@ -5,6 +5,7 @@ use super::super::directory::{Directory, TIMEOUT, data};
 use super::kafka::Kafka;
 use super::{T0, column, nats};
 use serde_json::{Value, json};
+use std::process::Command;
 
 /// Seconds 10 to 49 after [`T0`].
 const PERIOD: &str = "--since 2026-01-31T08:00:10Z --until 2026-01-31T08:00:50Z";
@@ -116,6 +117,22 @@ fn reads_files_by_event_time_with_timers() {
     let on_input = directory.run(&ticks, "--input DIR/in.jsonl --sort");
     assert!(data(&on_input).len() > 4);
     assert_eq!(directory.run(&ticks, "--since 2026-01-01").stdout(), on_input.stdout());
+}
+
+#[test]
+fn followed_log_includes_its_rotated_files() {
+    let directory = Directory::new();
+    directory.write("in.log.2", lines(0..15));
+    assert!(Command::new("gzip").arg(directory.path("in.log.2")).status().expect("gzip runs").success());
+    directory.write("in.log.1", lines(15..30));
+    directory.write("in.log", lines(30..60));
+    directory.write("in-2.log", lines(0..60));
+    for path in ["in.log", "in.log*"] {
+        let file = format!("connector log = file(path: \"DIR/{path}\", follow: true)");
+        let run = directory.run(&format!("{file}\n{}", sums("log")), PERIOD);
+        assert_eq!(column(&data(&run), "t"), sums_of_period(), "{path}");
+        assert!(run.stderr().contains("in-2.log is not read"), "{}", run.stderr());
+    }
 }
 
 #[test]

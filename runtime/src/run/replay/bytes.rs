@@ -15,13 +15,13 @@ use std::io::{self, Read, Seek, SeekFrom};
 use std::path::Path;
 use std::sync::Arc;
 
-pub(super) enum InputBytes {
+pub(super) enum ReplayBytes {
     File(Box<dyn Read + Send>),
     Pipe { source: TextSource, failure: Arc<Mutex<Option<io::Error>>>, wakers: Arc<Wakers> },
 }
 
 pub(super) struct OpenBytes {
-    pub bytes: InputBytes,
+    pub bytes: ReplayBytes,
     /// The size of a file that is not packed.
     pub length: Option<u64>,
     /// Set if the file's batches are reordered.
@@ -32,12 +32,12 @@ impl OpenBytes {
     /// Opens a file at a position, or standard input for `-`.
     pub fn at(path: &Path, format: Option<TextFormat>, offset: u64) -> io::Result<OpenBytes> {
         if let Some(file) = UnpackedFile::open(path, offset)? {
-            return Ok(OpenBytes { bytes: InputBytes::File(Box::new(file)), length: None, order: None });
+            return Ok(OpenBytes { bytes: ReplayBytes::File(Box::new(file)), length: None, order: None });
         }
         let input = BlockReader::open(path, offset)?;
         let length = input.length();
         if length.is_none() {
-            return Ok(OpenBytes { bytes: InputBytes::of_pipe(input)?, length, order: None });
+            return Ok(OpenBytes { bytes: ReplayBytes::of_pipe(input)?, length, order: None });
         }
         let mut file = input.into_file();
         let mut order = None;
@@ -46,7 +46,7 @@ impl OpenBytes {
             order = BatchOrder::of(&mut file)?.map(Arc::new);
             file.seek(SeekFrom::Start(offset))?;
         }
-        let bytes = InputBytes::File(match &order {
+        let bytes = ReplayBytes::File(match &order {
             Some(order) => Box::new(OrderedText::new(file, order.clone(), offset)),
             None => Box::new(file),
         });
@@ -54,8 +54,8 @@ impl OpenBytes {
     }
 }
 
-impl InputBytes {
-    fn of_pipe(input: BlockReader) -> io::Result<InputBytes> {
+impl ReplayBytes {
+    fn of_pipe(input: BlockReader) -> io::Result<ReplayBytes> {
         let failure = Arc::new(Mutex::new(None));
         let wakers = Arc::new(Wakers::default());
         let hooks = SourceHooks {
@@ -69,13 +69,13 @@ impl InputBytes {
             }),
             ..SourceHooks::silent()
         };
-        Ok(InputBytes::Pipe { source: input.into_source(None, hooks)?, failure, wakers })
+        Ok(ReplayBytes::Pipe { source: input.into_source(None, hooks)?, failure, wakers })
     }
 
     pub fn supply(&mut self, reader: &mut FileReader) -> io::Result<Supply> {
         match self {
-            InputBytes::File(file) => reader.read_from(file),
-            InputBytes::Pipe { source, failure, .. } => match supply_from(source, reader) {
+            ReplayBytes::File(file) => reader.read_from(file),
+            ReplayBytes::Pipe { source, failure, .. } => match supply_from(source, reader) {
                 Supply::End => failure.lock().take().map_or(Ok(Supply::End), Err),
                 supply => Ok(supply),
             },

@@ -12,7 +12,7 @@ mod shown;
 pub mod side_inputs;
 pub mod stoppable;
 
-use self::bytes::{InputBytes, OpenBytes};
+use self::bytes::{OpenBytes, ReplayBytes};
 use crate::checkpoint::{Checkpoints, FilePosition, InputPosition};
 use crate::intake::in_turn;
 use crate::reader::dataset::Dataset;
@@ -120,7 +120,7 @@ pub struct ReplayStart {
 }
 
 enum ReplayInput {
-    Single(InputBytes, Box<FileReader>),
+    Single(ReplayBytes, Box<FileReader>),
     Merged(Box<MergedReplay>),
     Recorded(Box<RecordingReader>),
 }
@@ -138,7 +138,7 @@ impl Replay {
         let position = &from.position;
         let OpenBytes { bytes, mut length, order } =
             OpenBytes::at(input, format, position.offset).map_err(|error| InputError::file(input, error))?;
-        if matches!(bytes, InputBytes::Pipe { .. }) && from.checkpoints.is_some() {
+        if matches!(bytes, ReplayBytes::Pipe { .. }) && from.checkpoints.is_some() {
             return Err(InputError::NotSeekable(input.into()));
         }
         let rows = from.dataset.columns(input).map(|file| file.rows_from(position.offset));
@@ -161,7 +161,7 @@ impl Replay {
             && inputs.files.is_empty()
             && !inputs.sorts
         {
-            let source = ReplayInput::Single(InputBytes::File(Box::new(input.text())), Box::new(input.reader()));
+            let source = ReplayInput::Single(ReplayBytes::File(Box::new(input.text())), Box::new(input.reader()));
             return Ok(Replay::new(input.name.clone(), source, None, None, plan, from));
         }
         let source = ReplayInput::Merged(Box::new(MergedReplay::open(inputs, plan, batch_rows, &from)?));
@@ -506,7 +506,7 @@ impl Intake for Replay {
     }
 
     fn on_data(&self, wake: Box<dyn Fn() + Send + Sync>) {
-        if let ReplayInput::Single(InputBytes::Pipe { wakers, .. }, _) = &self.inner.state.lock().source {
+        if let ReplayInput::Single(ReplayBytes::Pipe { wakers, .. }, _) = &self.inner.state.lock().source {
             wakers.add(wake);
         }
     }
