@@ -170,7 +170,8 @@ mod tests {
 
     #[test]
     fn earlier_versions_are_whole_checkpoints() {
-        let (pipeline, id) = (PipelineKey::new(Uuid::nil(), "p", 0), CheckpointId { epoch: 3, chunk: 7 });
+        let pipeline = PipelineKey::new(Uuid::nil(), "p", 0);
+        let id = CheckpointId { epoch: 3, chunk: 7 };
         let whole = CheckpointCopy { segments: vec![SegmentId::of(b"a")], ..CheckpointCopy::sample(pipeline, id, &[]) };
         let fields = (&whole.pipeline, whole.id, &whole.segments, &whole.content);
         assert_eq!(CheckpointCopy::decode(&sealed(b"RAROGCC1", &fields)).as_ref(), Ok(&whole));
