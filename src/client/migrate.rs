@@ -12,7 +12,7 @@ struct ServerVersion {
     version: String,
 }
 
-/// Returns whether these coordinators would divide the pipeline's state anew.
+/// Returns whether these coordinators would repartition the pipeline's state.
 pub fn redistributes(before: &PipelineSpecView, replicas: u16, key: Option<&str>) -> bool {
     before.stateful
         && before.replicas.max(replicas) > 1

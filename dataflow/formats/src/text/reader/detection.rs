@@ -34,7 +34,9 @@ impl FileReader {
         let format = if is_verbatim { Some(TextFormat::Lines) } else { self.format };
         let framed = self.codec.filter(|codec| codec.info.framing == Framing::SelfDelimiting && self.format.is_none());
         let found = loop {
-            if let Some(codec) = framed.filter(|_| FrameCutter::recognizes(&head)) {
+            if let Some(codec) = framed
+                && FrameCutter::recognizes(&head)
+            {
                 let form =
                     TextForm { encoding: TextEncoding::Utf8, syntax: TextSyntax::Frames(codec.info.name.into()) };
                 break FormGuess::Form { form, begin: 0, taken: None, warning: None };
