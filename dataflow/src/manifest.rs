@@ -1,25 +1,27 @@
 //! Describes the states in a checkpoint, and matches them to the operators of a program.
 //!
-//! The program may have been edited. An operator gets the state with its stable id, regardless of its node number and
-//! stream name, or else the state with its lineage. All other operators and states are reported.
+//! The program may have been edited. An operator gets the state that has its [identity](rarog_plan::identity). All other
+//! operators and states are reported.
 
 use crate::migrate;
 use crate::operators::sequence::without_history;
 use crate::state::snapshot::{OperatorState, OperatorStates, SnapshotError};
 use rarog_plan::describe;
 use rarog_plan::edit::OperatorOutcome;
+use rarog_plan::identity::migrate::{StoredIdentity, StoredOperator, current, is_program};
+use rarog_plan::identity::{Inheritance, ProgramIdentity, StableId, StateMatch};
 use rarog_plan::plan::{Node, NodeId, Op, Plan};
-use rarog_plan::stable_id::{Inheritance, Lineage, StableId, identities, inherit};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 /// Describes the serialized state of an operator.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct OperatorManifest {
     pub id: StableId,
     /// Finds its successor in an edited program.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub lineage: Option<Lineage>,
+    #[serde(flatten)]
+    pub identity: StoredIdentity,
     /// The stream that defines it.
     pub stream: String,
     /// A description for the user.
@@ -79,12 +81,16 @@ pub struct StateFit {
     pub new: Vec<String>,
     /// Operators that only the checkpoint has.
     pub dropped: Vec<String>,
+    /// The durations of kept operators that have changed.
+    pub changed: Vec<String>,
 }
 
 /// The operators of a program that have state, and its identity as a whole.
 pub struct StatefulProgram {
-    /// A hash of the stable ids of all operators.
+    /// See [`ProgramIdentity::id`].
     pub id: StableId,
+    plan: Arc<Plan>,
+    identity: ProgramIdentity,
     /// Operators with state, without their parts.
     pub operators: BTreeMap<NodeId, OperatorManifest>,
     /// The sequences that start with an absence.
@@ -94,18 +100,20 @@ pub struct StatefulProgram {
 }
 
 impl StatefulProgram {
-    pub fn of(plan: &Plan) -> StatefulProgram {
-        let ids = identities(plan);
-        let mut sorted: Vec<String> = ids.iter().map(|(id, _)| id.to_string()).collect();
-        let with_state = (0..).zip(&plan.nodes).zip(ids).filter(|((_, node), _)| node.op.has_state());
-        let operators = with_state.map(|((number, node), (id, lineage))| {
-            let stream = plan.streams[node.stream as usize].name.to_string();
-            let does = describe::operator(plan, node);
-            (number, OperatorManifest { id, lineage, stream, does, version: 0, parts: Vec::new() })
+    pub fn of(plan: &Arc<Plan>) -> StatefulProgram {
+        let identity = ProgramIdentity::of(plan);
+        let operators = identity.operators.iter().map(|(node, operator)| {
+            let manifest = OperatorManifest {
+                id: operator.id,
+                identity: operator.state.clone().into(),
+                stream: operator.stream.to_string(),
+                does: describe::operator(plan, &plan.nodes[*node as usize]),
+                version: 0,
+                parts: Vec::new(),
+            };
+            (*node, manifest)
         });
         let operators = operators.collect();
-        sorted.sort();
-        let (high, low) = rarog_plan::hash::hash128(sorted.concat().as_bytes());
         let needs_history = |(id, node): &(NodeId, &Node)| {
             matches!(&node.op, Op::Sequence(of) if of.starts_with_absence()) && plan.key_clock(*id).is_none()
         };
@@ -113,15 +121,19 @@ impl StatefulProgram {
 
         let remembering =
             (0..).zip(&plan.nodes).filter(|(_, node)| node.op.remembers_records()).map(|(id, _)| id).collect();
-        StatefulProgram { id: StableId(high, low), operators, needing_history, remembering }
+        StatefulProgram { id: identity.id, plan: plan.clone(), identity, operators, needing_history, remembering }
+    }
+
+    fn matched(&self, stored: &[OperatorManifest]) -> StateMatch {
+        let stored = stored.iter().map(|of| StoredOperator { id: of.id, stream: &of.stream, identity: &of.identity });
+        let old = current(&Vec::from_iter(stored), &self.plan, &self.identity);
+        StateMatch::new(&old, &Vec::from_iter(self.identity.operators.values()))
     }
 
     /// Returns the operators that continue with the state of a stored one.
     pub fn heirs(&self, stored: &[OperatorManifest]) -> BTreeMap<NodeId, Inheritance> {
-        let identity = |operator: &OperatorManifest| (operator.id, operator.lineage.clone());
-        let old: Vec<_> = stored.iter().map(identity).collect();
-        let new: Vec<_> = self.operators.values().map(identity).collect();
-        self.operators.keys().zip(inherit(&old, &new)).filter_map(|(node, found)| Some((*node, found?))).collect()
+        let heirs = self.operators.keys().zip(self.matched(stored).heirs);
+        heirs.filter_map(|(node, found)| Some((*node, found?))).collect()
     }
 
     pub fn outcome(&self, stored: &[OperatorManifest]) -> OperatorOutcome {
@@ -143,19 +155,23 @@ impl StatefulProgram {
 
     /// Compares this program with the operators of a checkpoint.
     pub fn fit(&self, stored: &[OperatorManifest]) -> StateFit {
-        let heirs = self.heirs(stored);
+        let StateMatch { heirs, reasons } = self.matched(stored);
         let mut fit = StateFit::default();
         let mut orphans: BTreeMap<usize, &OperatorManifest> = stored.iter().enumerate().collect();
-        for (node, operator) in &self.operators {
-            let Some(Inheritance { from, notes, dropped, .. }) = heirs.get(node) else {
+        for (operator, heir) in self.operators.values().zip(heirs) {
+            let Some(Inheritance { from, notes, durations, dropped, .. }) = heir else {
                 fit.new.push(describe_operator(operator));
                 continue;
             };
-            orphans.remove(from);
-            fit.kept.push([&[describe_operator(operator)], &notes[..]].concat().join("; "));
+            orphans.remove(&from);
+            fit.kept.push([&[describe_operator(operator)], &durations[..], &notes[..]].concat().join("; "));
             fit.dropped.extend(dropped.iter().map(|call| format!("stream {}: {call}", operator.stream)));
+            fit.changed.extend(durations.iter().map(|change| format!("stream {}: {change}", operator.stream)));
         }
-        fit.dropped.extend(orphans.into_values().map(describe_operator));
+        for (index, operator) in orphans {
+            let reason = reasons.get(&index).map(|reason| format!("; {reason}")).unwrap_or_default();
+            fit.dropped.push(describe_operator(operator) + &reason);
+        }
         fit
     }
 
@@ -179,12 +195,12 @@ impl StatefulProgram {
         };
         let mut taken: OperatorStates =
             self.needing_history.iter().filter(|node| !heirs.contains_key(node)).filter_map(lost).collect();
-        let take = |(node, Inheritance { from, accumulators, .. })| {
-            Some((node, OperatorState { accumulators, ..std::mem::take(states.get_mut(from)?) }))
+        let take = |(node, Inheritance { from, edit, .. })| {
+            Some((node, OperatorState { edit, ..std::mem::take(states.get_mut(from)?) }))
         };
         taken.extend(heirs.into_iter().filter_map(take));
-        let StateFit { kept, new, dropped } = self.fit(stored);
-        let changed = program != self.id;
+        let StateFit { kept, new, dropped, .. } = self.fit(stored);
+        let changed = program != self.id && !is_program(&self.plan, program);
         let mut lines: Vec<String> = kept.iter().filter(|_| changed).map(|what| format!("kept: {what}")).collect();
         lines.extend(new.iter().map(|what| format!("new, starts without state: {what}")));
         lines.extend(dropped.iter().map(|what| format!("dropped with its state: {what}")));

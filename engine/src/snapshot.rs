@@ -10,7 +10,7 @@ use crate::{Error, ErrorKind};
 use rarog_dataflow::codec::CodecState;
 use rarog_dataflow::manifest::{OperatorManifest, StatefulProgram, parts};
 use rarog_dataflow::state::snapshot::{OperatorState, OperatorStates, hash_check};
-use rarog_lang::stable_id::StableId;
+use rarog_lang::identity::StableId;
 use serde::{Deserialize, Serialize};
 
 const MAGIC: &[u8] = b"rarogss\n";

@@ -4,8 +4,8 @@
 
 use rarog_lang::describe;
 use rarog_lang::edit::{Edit, Endpoint, Impact, OperatorOutcome, PositionKeeper};
-use rarog_lang::plan::Plan;
-use rarog_lang::stable_id::{OperatorIdentity, identities, inherit};
+use rarog_lang::identity::{OperatorIdentity, ProgramIdentity, StateMatch, migrate};
+use rarog_lang::plan::{NodeId, Plan};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -30,7 +30,7 @@ pub struct StatefulOperator {
     pub does: String,
     /// The effect of the edit on its state.
     pub state: StateChange,
-    /// Where the state that is kept differs from what the edited operator would have collected.
+    /// Where the state that is kept differs from what the edited operator would have collected, or why it is lost.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub notes: Vec<String>,
 }
@@ -42,7 +42,8 @@ impl StatefulOperator {
     }
 
     pub fn name(&self) -> String {
-        format!("{}: {}", self.stream, self.does)
+        let reason = if self.is_lost() { self.notes.first().map(|reason| format!("; {reason}")) } else { None };
+        format!("{}: {}{}", self.stream, self.does, reason.unwrap_or_default())
     }
 }
 
@@ -152,46 +153,49 @@ impl EditAccount {
     }
 }
 
-/// A stateful operator's stream name and description.
-type NamedOperator = (String, String);
-
-/// Returns the stateful operators and their identities.
-fn stateful_operators(plan: &Plan) -> (Vec<NamedOperator>, Vec<OperatorIdentity>) {
-    let nodes = plan.nodes.iter().zip(identities(plan));
-    let named = nodes.filter(|(node, _)| node.op.remembers_records()).map(|(node, identity)| {
-        let stream = plan.streams[node.stream as usize].name.to_string();
-        ((stream, describe::operator(plan, node)), identity)
-    });
-    named.unzip()
+/// Returns the stateful operators of `old`, followed by those that `new` adds.
+pub fn of_program(old: &Plan, new: &Plan) -> Vec<StatefulOperator> {
+    let [of_old, of_new] = [old, new].map(ProgramIdentity::of);
+    compare((old, &of_old), (new, &of_new), &Vec::from_iter(of_old.operators.values().cloned()))
 }
 
-/// Returns the stateful operators of `old`, followed by those that `new` adds.
-pub fn of_program(old: &Plan, plan: &Plan) -> Vec<StatefulOperator> {
-    let (old, old_ids) = stateful_operators(old);
-    let (new, ids) = stateful_operators(plan);
-    let operator = |(stream, does): &NamedOperator, state| StatefulOperator {
-        stream: stream.clone(),
-        does: does.clone(),
-        state,
-        notes: Vec::new(),
+/// Like [`of_program`], while the state is as an earlier release has stored it.
+pub fn of_earlier_state(old: &Plan, new: &Plan) -> Vec<StatefulOperator> {
+    let [of_old, of_new] = [old, new].map(ProgramIdentity::of);
+    compare((old, &of_old), (new, &of_new), &migrate::as_stored_earlier(old, &of_old, new, &of_new))
+}
+
+/// `stored` has the identity in the checkpoint of each operator of `old`.
+fn compare(
+    (old, of_old): (&Plan, &ProgramIdentity),
+    (new, of_new): (&Plan, &ProgramIdentity),
+    stored: &[OperatorIdentity],
+) -> Vec<StatefulOperator> {
+    let operator = |plan: &Plan, node: NodeId, state| {
+        let node = &plan.nodes[node as usize];
+        let stream = plan.streams[node.stream as usize].name.to_string();
+        let does = describe::operator(plan, node);
+        node.op.remembers_records().then(|| StatefulOperator { stream, does, state, notes: Vec::new() })
     };
+    let StateMatch { heirs: found, mut reasons } = StateMatch::new(stored, &Vec::from_iter(of_new.operators.values()));
     let mut heirs = BTreeMap::new();
     let mut fresh = Vec::new();
-    for (named, heir) in new.iter().zip(inherit(&old_ids, &ids)) {
+    for (node, heir) in of_new.operators.keys().zip(found) {
         match heir {
             Some(heir) => _ = heirs.insert(heir.from, heir),
-            None => fresh.push(operator(named, StateChange::New)),
+            None => fresh.extend(operator(new, *node, StateChange::New)),
         }
     }
     let mut operators = Vec::new();
-    for (index, before) in old.iter().enumerate() {
+    for (index, node) in of_old.operators.keys().enumerate() {
+        let Some(lost) = operator(old, *node, StateChange::Lost) else { continue };
         let Some(heir) = heirs.remove(&index) else {
-            operators.push(operator(before, StateChange::Lost));
+            operators.push(StatefulOperator { notes: Vec::from_iter(reasons.remove(&index)), ..lost });
             continue;
         };
-        operators.push(StatefulOperator { notes: heir.notes, ..operator(before, StateChange::Kept) });
-        let lost = |does| StatefulOperator { does, ..operator(before, StateChange::Lost) };
-        operators.extend(heir.dropped.into_iter().map(lost));
+        let notes = [heir.durations, heir.notes].concat();
+        operators.push(StatefulOperator { state: StateChange::Kept, notes, ..lost.clone() });
+        operators.extend(heir.dropped.into_iter().map(|does| StatefulOperator { does, ..lost.clone() }));
     }
     operators.into_iter().chain(fresh).collect()
 }

@@ -212,22 +212,13 @@ impl StreamHistory {
             }
             // A summary has many records, so its time decides.
             (Op::Sequence(_), _) if rows.released.is_some() => Origin::Implied,
-            (Op::Sequence(_) | Op::Join(_), _) | (Op::Alarm(_), Origin::Live) if is_after_end => Origin::Implied,
-            (Op::Reorder { .. } | Op::Sequence(_) | Op::Join(_), Origin::Implied) if !is_after_end => {
-                origin_in_0_4_0(rank)
+            (Op::Reorder { .. } | Op::Sequence(_) | Op::Join(_), _) | (Op::Alarm(_), Origin::Live) if is_after_end => {
+                Origin::Implied
             }
             (_, origin) => origin,
         };
         let is_after_key_end =
             self.key_end.is_some_and(|end| (end + 1..=self.latest_end).contains(&rows.result_time(row)));
         if origin == Origin::Implied && is_fired && is_after_key_end { Origin::Live } else { origin }
-    }
-}
-
-/// A record that was restored from a checkpoint of 0.4.0 has its origin in the lowest bit of its number.
-fn origin_in_0_4_0(rank: ResultRank) -> Origin {
-    match rank.parts {
-        [0, 0..=0x7FFF_FFFF_FFFF_FFFF, number] => Origin::of_record(number & 1 == 1),
-        _ => Origin::Implied,
     }
 }

@@ -92,7 +92,7 @@ impl OperatorContext {
         let parts = noted.into_iter().map(|LateRows { port, rows, late }| {
             let rows = self.whole(chunk, port, rows.take(&late));
             match &order {
-                Some(order) => (port, order.ranked(port, rows, has_ranks)),
+                Some(order) => (port, self.through_port(port, order.ranked(port, rows, has_ranks))),
                 None => (port, rows),
             }
         });

@@ -2,6 +2,7 @@
 //!
 //! Operators are independent of timely and its peers: `rt` assembles the rows of a chunk, in order where that matters.
 
+mod causes;
 mod clock_mover;
 mod context;
 pub(crate) mod filter_index;

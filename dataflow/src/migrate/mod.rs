@@ -1,6 +1,6 @@
 //! Converts the operator states of earlier releases while they are read. Operators know only [`STATE_VERSION`].
 //!
-//! Up to 0.5.0, each operator numbered its own versions from 1 to 3. The common part of a state is converted at once, and
+//! Up to 0.5.0, each operator numbered its own versions from 1 to 3. Version 4 lacks the causes of held records. The common part of a state is converted at once, and
 //! its entries a bin or a batch at a time, so a state that exceeds the memory stays on disk. Each file has copies of the
 //! types that have changed; the data in `tests/stored` pins the others.
 //!
@@ -14,7 +14,9 @@ mod remember;
 mod sequence;
 mod waiting_records;
 mod window;
+mod without_causes;
 
+use crate::batch::{Origin, RowTag};
 use crate::clock::{Outages, SavedClock, SavedWatermark};
 use crate::interface::OperatorContext;
 use crate::operators::keyed::spilling::{dependencies, fingerprint};
@@ -24,6 +26,8 @@ use rarog_columns::key_hash::hash_bytes;
 use rarog_plan::plan::{Op, Window};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+
+const WITHOUT_CAUSES: u32 = 4;
 
 /// Ends a common part that has [`Outages`] and their length at its end. Neither a varint nor a text has these bytes.
 const TRAILER_MARK: [u8; 12] = [0xff; 12];
@@ -63,6 +67,13 @@ pub(crate) fn read(
         return restore(from);
     }
     let has_key_clocks = context.plan().key_clock(context.node).is_some();
+    if version == WITHOUT_CAUSES {
+        let mut common = from.common_bytes();
+        let clock: Option<SavedClock> = snapshot::take(&mut common)?;
+        let migration =
+            if has_key_clocks { per_key::without_causes(common, context) } else { operator(version, common, context)? };
+        return restore_migrated(from, clock, migration, context, restore);
+    }
     if !has_key_clocks && !is_known(version, &context.node().op) {
         return Err(unknown(version));
     }
@@ -72,8 +83,18 @@ pub(crate) fn read(
     } else {
         (take_clock(&mut common, &context.node().op)?, operator(version, common, context)?)
     };
+    restore_migrated(from, clock, migration, context, restore)
+}
+
+fn restore_migrated(
+    from: &SnapshotReader<'_>,
+    clock: Option<SavedClock>,
+    migration: StateMigration<'_>,
+    context: &OperatorContext,
+    restore: impl FnOnce(&SnapshotReader<'_>) -> Result<(), SnapshotError>,
+) -> Result<(), SnapshotError> {
     let common = [bytes(&clock), migration.common].concat();
-    let spilled = with_current_fingerprints(from.spilled(), version, context);
+    let spilled = with_current_fingerprints(from.spilled(), from.version(), context);
     restore(&from.migrated(&common, &spilled, migration.entries.as_deref()))
 }
 
@@ -81,7 +102,9 @@ pub(crate) fn read(
 pub(crate) fn watermark(state: &OperatorState) -> Option<SavedWatermark> {
     let mut common = &state.common[..];
     match state.version {
-        STATE_VERSION => snapshot::take::<Option<SavedClock>>(&mut common).ok()?.map(|clock| clock.watermark),
+        WITHOUT_CAUSES | STATE_VERSION => {
+            snapshot::take::<Option<SavedClock>>(&mut common).ok()?.map(|clock| clock.watermark)
+        }
         1..=3 => snapshot::take(&mut common).ok(),
         _ => None,
     }
@@ -102,11 +125,15 @@ fn operator<'c>(
     context: &'c OperatorContext,
 ) -> Result<StateMigration<'c>, SnapshotError> {
     Ok(match (&context.node().op, version) {
+        (Op::Window { window: Window::LimitedSession { .. } | Window::WhileSame { .. }, .. }, _) => {
+            window::segments_with_causes(common)
+        }
+        (Op::Join(_), _) => join::migration(version, common, context),
+        (op, WITHOUT_CAUSES) => without_causes::migration(op, common),
         (Op::Alarm(_), _) => alarm::migration(version, common)?,
-        (Op::Join(_), 1) => join::numbered(common),
         (Op::Lookup(_), _) => waiting_records::of_lookup(common, context)?,
         (Op::Remember(_), 1) => remember::with_trails(common),
-        (Op::Reorder { .. }, _) => waiting_records::of_reorder(common),
+        (Op::Reorder { .. }, _) => waiting_records::of_reorder(common, context),
         (Op::Sequence(_), _) => sequence::migration(common, context)?,
         (Op::Window { window: Window::Count { .. }, aggregate: None, .. }, _) => window::with_record_times(common),
         (Op::Window { window: Window::Session { .. }, .. }, 1) => window::with_session_ends(common),
@@ -159,11 +186,18 @@ fn take_clock(common: &mut &[u8], op: &Op) -> Result<Option<SavedClock>, Snapsho
 fn with_current_fingerprints(spilled: &SpilledState, version: u32, context: &OperatorContext) -> SpilledState {
     let mut spilled = spilled.clone();
     for hashed in spilled.parts.iter_mut().flat_map(|part| &mut part.hashed) {
-        if hashed.fingerprint == hash_bytes(format!("Some({version}) {}", dependencies(context)).as_bytes()) {
+        let prefix = if version == WITHOUT_CAUSES { version.to_string() } else { format!("Some({version})") };
+        if hashed.fingerprint == hash_bytes(format!("{prefix} {}", dependencies(context)).as_bytes()) {
             hashed.fingerprint = fingerprint(context);
         }
     }
     spilled
+}
+
+/// Returns the origin of a held record. Version 0.4.0 had it in the lowest bit of the record's number. Later ones omit it only
+/// after the end of the history, where it has no effect.
+fn origin(RowTag { number, origin }: RowTag, context: &OperatorContext) -> Origin {
+    if origin == Origin::Implied && context.plan().has_history() { Origin::of_record(number & 1 == 1) } else { origin }
 }
 
 fn bytes(value: &impl Serialize) -> Vec<u8> {

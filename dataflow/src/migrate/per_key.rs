@@ -81,6 +81,16 @@ pub fn migration<'c>(
     })
 }
 
+/// Version 4 has today's layout, around the operators of that version.
+pub fn without_causes<'c>(common: &[u8], context: &'c OperatorContext) -> StateMigration<'c> {
+    let keys = KeyConverter { version: super::WITHOUT_CAUSES, context };
+    StateMigration::new(common.to_vec(), move |entry: PerKeyEntry<KeyPast>| match entry {
+        PerKeyEntry::Operator(saved, past) => keys.operator(saved, past),
+        PerKeyEntry::State(hash, parts) => Ok(PerKeyEntry::State(hash, keys.parts(parts)?)),
+        PerKeyEntry::Clock(_) | PerKeyEntry::Spilled(..) => Ok(entry),
+    })
+}
+
 struct KeyConverter<'c> {
     /// That of the keys' operators.
     version: u32,

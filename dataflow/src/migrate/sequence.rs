@@ -162,7 +162,7 @@ impl SequenceConverter<'_> {
     fn run(&self, run: RunOf050) -> SavedRun {
         let RunOf050 { creation, began, start, last, filled, state, key, captured } = run;
         let captured = captured.into_iter().enumerate().map(|(slot, records)| self.captures(slot, records)).collect();
-        SavedRun { creation, began, start, last, filled, state, key, captured }
+        SavedRun { creation, began, cause: 0, start, last, filled, state, key, captured }
     }
 
     fn follower(&self, follower: FollowerOf050) -> SavedFollower {
@@ -171,7 +171,7 @@ impl SequenceConverter<'_> {
             FollowerCapturesOf050::Own(records) => FollowerCaptures::Own(self.captures(slot, records)),
             FollowerCapturesOf050::Behind(count) => FollowerCaptures::Behind(count),
         });
-        SavedFollower { creation, began, start, state, captured: captured.collect() }
+        SavedFollower { creation, began, cause: 0, start, state, captured: captured.collect() }
     }
 
     fn overlaps(&self, overlaps: OverlapsOf050) -> SavedOverlaps {
@@ -199,13 +199,30 @@ impl SequenceConverter<'_> {
         }
         let origin = Origin::from_stored((pos >> ORIGIN_SHIFT) as u8);
         let tag = RowTag { number: (pos >> NUMBER_SHIFT) as u32, origin };
+        let tag = RowTag { origin: super::origin(tag, self.context), ..tag };
         let place = match (pos >> PLACE_SHIFT) as u32 {
             0 => self.context.arrival_order().assumed_place(port as usize),
             stored => stored - 1,
         };
         let has_waited = pos & HAS_WAITED != 0;
         let pos = pos as u64 % (1 << ORIGIN_SHIFT);
-        Ok(SavedRecord { port, seq, pos, tag, place, has_waited, time, event, values, whole, released })
+        let (cause, mask, lacking) = Default::default();
+        Ok(SavedRecord {
+            port,
+            seq,
+            pos,
+            tag,
+            place,
+            has_waited,
+            time,
+            event,
+            values,
+            whole,
+            released,
+            cause,
+            mask,
+            lacking,
+        })
     }
 }
 

@@ -1,7 +1,7 @@
 //! The records that wait in a lookup or for `out_of_order`. Their origins were in spare bits.
 
 use super::{StateMigration, bytes, tail};
-use crate::batch::{Origin, Released};
+use crate::batch::{Origin, RecordCause, Released, RowTag};
 use crate::interface::OperatorContext;
 use crate::operators::lookup::{ARRIVAL, ORIGIN};
 use crate::operators::watermark::waiting_records::RecordPlace;
@@ -13,9 +13,15 @@ use rarog_plan::value::Value;
 /// The bit of an arrival that 0.4.0 set for a historical record.
 const HISTORICAL: i64 = 1 << 62;
 
-pub fn of_reorder(common: &[u8]) -> StateMigration<'static> {
+pub fn of_reorder<'c>(common: &[u8], context: &'c OperatorContext) -> StateMigration<'c> {
     StateMigration::new(common.to_vec(), |(record, released, place): (WindowRecord, Option<Released>, u128)| {
-        Ok((record, released, RecordPlace { order: place as u64, origin: Origin::from_stored((place >> 64) as u8) }))
+        let tag = RowTag { number: place as u32, origin: Origin::from_stored((place >> 64) as u8) };
+        Ok((
+            record,
+            released,
+            RecordPlace { order: place as u64, origin: super::origin(tag, context) },
+            None::<RecordCause>,
+        ))
     })
 }
 
@@ -39,7 +45,7 @@ pub fn of_lookup(mut common: &[u8], context: &OperatorContext) -> Result<StateMi
                 record.values[column] = Value::Int(Origin::Historical as i64);
             }
         }
-        Ok((record, released))
+        Ok((record, released, None::<RecordCause>))
     };
     Ok(StateMigration::new(bytes(&(columns, overtaking)), convert))
 }

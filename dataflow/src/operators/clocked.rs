@@ -105,7 +105,7 @@ impl<O: Operator + ?Sized> ClockedOperator<O> {
 }
 
 impl OperatorContext {
-    /// Gives results their origins. After its key's clock was set back, a result also gets another rank, and so another id.
+    /// Gives results their origins and causes. After its key's clock was set back, a result also gets another rank, and so another id.
     #[inline]
     pub(crate) fn finished(&self, mut rows: Rows) -> Rows {
         if let Some(history) = self.history.get() {
@@ -116,6 +116,9 @@ impl OperatorContext {
                 // A reader with the same clocks does this again, which must not undo it.
                 rank.key = rank.key.wrapping_add(u64::from(epoch).wrapping_mul(EPOCH_MULTIPLIER));
             }
+        }
+        if self.has_ids() {
+            self.identify_firings(&mut rows);
         }
         let Some(limit) = self.position_limit.get() else { return rows };
         for pos in Arc::make_mut(&mut rows.pos) {

@@ -122,7 +122,10 @@ impl StatelessOperator for Merge {
             parts[entry.port] = rows.and_then(|rows| entry.enter(chunk, rows, context));
         }
         let ranked = parts.iter().flatten().any(|part| part.rank.is_some());
-        let ranked = |port: usize| Some(self.arrival_order.ranked(port, parts[port].take()?, ranked));
+        let ranked = |port: usize| {
+            let rows = self.arrival_order.ranked(port, parts[port].take()?, ranked);
+            Some(context.through_port(port, rows))
+        };
         Rows::in_order(self.arrival_order.ports().into_iter().filter_map(ranked).collect())
     }
 }

@@ -118,7 +118,7 @@ impl StatelessOperator for Process {
             let before = pos.len();
             let input_rank = ResultRank::of(&rows, row);
             for (index, fields) in (0..).zip(emitted) {
-                rank.push(input_rank.numbered(rows.pos[row], index));
+                rank.push(input_rank.numbered(rows.pos[row], index).branch(index));
                 pos.push(rows.pos[row]);
                 time.push(rows.time[row]);
                 from.push(row as u32);

@@ -2,11 +2,13 @@
 //! the pipeline at that operator, so that the operators before it and beside it see them once.
 
 use super::window::rows::{ColumnAlignment, WindowColumns, WindowRecord, held_columns};
-use crate::batch::{Chunk, Rows, phase};
+use crate::batch::result_rank::ResultRank;
+use crate::batch::{Chunk, RecordCause, Rows, phase};
 use crate::decode::DeadRecord;
 use crate::encode::record_json;
 use crate::interface::OperatorContext;
 use data_encoding::BASE64;
+use rarog_columns::key_hash::hash_bytes;
 use rarog_plan::plan::{NodeId, Op, Plan};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -15,6 +17,14 @@ use std::sync::Arc;
 #[derive(Serialize, Deserialize)]
 enum StoredRetry {
     First { operator: AskingOperator, columns: WindowColumns, record: WindowRecord },
+    Second { operator: AskingOperator, columns: WindowColumns, record: WindowRecord, cause: RecordCause },
+}
+
+struct Retry {
+    operator: AskingOperator,
+    columns: WindowColumns,
+    record: WindowRecord,
+    cause: RecordCause,
 }
 
 /// Identifies a `.lookup` or an `.enrich` across edits.
@@ -42,13 +52,18 @@ impl AskingOperator {
     }
 }
 
-fn parse(stored: &str) -> Option<StoredRetry> {
-    postcard::from_bytes(&BASE64.decode(stored.as_bytes()).ok()?).ok()
+fn parse(stored: &str) -> Option<Retry> {
+    Some(match postcard::from_bytes(&BASE64.decode(stored.as_bytes()).ok()?).ok()? {
+        StoredRetry::First { operator, columns, record } => {
+            Retry { operator, columns, record, cause: RecordCause::of([hash_bytes(stored.as_bytes())]) }
+        }
+        StoredRetry::Second { operator, columns, record, cause } => Retry { operator, columns, record, cause },
+    })
 }
 
 /// Returns whether a plan has the operator that has stored a [`DeadRecord::retry`].
 pub fn takes_retry(plan: &Plan, stored: &str) -> bool {
-    parse(stored).is_some_and(|StoredRetry::First { operator, .. }| {
+    parse(stored).is_some_and(|Retry { operator, .. }| {
         (0..plan.nodes.len() as NodeId).any(|node| AskingOperator::of(plan, node).as_ref() == Some(&operator))
     })
 }
@@ -59,7 +74,8 @@ impl OperatorContext {
         let layout = self.input_layout(0);
         let retry = AskingOperator::of(self.plan(), self.node).map(|operator| {
             let record = WindowRecord::of(rows, row, (rows.time[row], 0, 0));
-            StoredRetry::First { operator, columns: held_columns(layout), record }
+            let cause = self.cause(chunk, rows, row).unwrap_or_else(|| RecordCause::of([chunk.seq, row as u64]));
+            StoredRetry::Second { operator, columns: held_columns(layout), record, cause }
         });
         self.report_dead(DeadRecord {
             reason,
@@ -81,13 +97,14 @@ impl OperatorContext {
         }
         let layout = self.input_layout(0);
         let own = AskingOperator::of(self.plan(), self.node)?;
-        let record = |StoredRetry::First { operator, columns, record }| {
-            (operator == own).then(|| ColumnAlignment::new(&columns, layout).align(record))
-        };
-        let mut records: Vec<WindowRecord> =
-            stored.iter().filter_map(|stored| parse(stored)).filter_map(record).collect();
-        records.sort_by_key(|record| record.rank.0);
+        let mut retries =
+            Vec::from_iter(stored.iter().filter_map(|stored| parse(stored)).filter(|of| of.operator == own));
+        retries.sort_by_key(|retry| retry.record.rank.0);
+        let rank = Some(Arc::new(retries.iter().map(|retry| ResultRank::FIRST.caused_by(retry.cause)).collect()));
+        let aligned =
+            |retry: Retry| ColumnAlignment::between(&retry.columns, &held_columns(layout), None).align(retry.record);
+        let records = Vec::from_iter(retries.into_iter().map(aligned));
         let pos = vec![phase::TIMER; records.len()];
-        (!records.is_empty()).then(|| WindowRecord::rows(records, pos, layout.columns.len()))
+        (!records.is_empty()).then(|| Rows { rank, ..WindowRecord::rows(records, pos, layout.columns.len()) })
     }
 }

@@ -7,7 +7,7 @@ use super::links::SocketLink;
 use super::run::{ProcessLinks, run_wide};
 use super::source::{Intake, PullResult};
 use super::thread::{PipelineJob, RunOutcome};
-use crate::batch::{Chunk, RecordCause, RecordCauses, phase};
+use crate::batch::{RecordCause, RecordCauses, phase};
 use crate::decode::{DeadRecord, RecordRemark};
 use crate::rt::StartPoint;
 use crate::run::{CompletedChunk, CounterSample, Host, OutputRows, RunEnvironment, RunError};
@@ -26,17 +26,17 @@ struct Turns {
     wakers: Mutex<Vec<Arc<dyn Fn() + Send + Sync>>>,
 }
 
-fn cause(chunk: &Chunk, record: u64) -> RecordCause {
-    RecordCause(u128::from(chunk.seq) << 64 | u128::from(record))
+fn cause(seq: u64, record: u64) -> RecordCause {
+    RecordCause(u128::from(seq) << 64 | u128::from(record))
 }
 
 /// Checks that the process of an output could derive its id from its record.
 fn check_causes(CompletedChunk { chunk, outputs, .. }: &CompletedChunk) {
     for OutputRows { rows, .. } in outputs {
-        let causes = chunk.sender.causes.as_ref().map(|causes| causes.of_rows(rows)).unwrap_or_default();
         let direct = rows.pos.iter().filter(|pos| phase::of(**pos) == phase::DIRECT);
         for record in direct.map(|pos| pos >> phase::BITS) {
-            assert_eq!(RecordCauses::find(&causes, record as u32), Some(cause(chunk, record)));
+            let known = chunk.sender.causes.as_ref().and_then(|causes| causes.get(record as u32));
+            assert_eq!(known, Some(cause(chunk.seq, record)));
         }
     }
 }
@@ -64,9 +64,10 @@ impl Intake for IntakeOfProcess {
         PullResult::Chunk(Box::new(move || {
             let mut decoded = decode();
             let chunk = &mut decoded.chunk;
-            let causes = (0..chunk.clocks.len() as u64).map(|record| cause(chunk, record)).collect();
+            let seq = chunk.seq;
             chunk.sender.process = process;
-            chunk.sender.causes = Some(Arc::new(RecordCauses::All(causes)));
+            chunk.sender.causes =
+                Some(Arc::new(RecordCauses::Read(Box::new(move |record| Some(cause(seq, record.into()))))));
             decoded
         }))
     }

@@ -84,7 +84,10 @@ fn decoded_into(shared: &RunState, decode: impl FnOnce() -> DecodedChunk) -> Sou
         tracer.begin_chunk(&shared.plan, &chunk, &inputs);
     }
     if let Some(retention) = retention {
-        retention.add_chunk(&chunk, &inputs, gauges);
+        // The causes would keep the input in memory.
+        let mut retained = Chunk::clone(&chunk);
+        retained.sender.causes = None;
+        retention.add_chunk(&Arc::new(retained), &inputs, gauges);
     }
     SourceBatch { chunk, inputs }
 }

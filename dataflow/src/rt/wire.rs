@@ -76,9 +76,7 @@ fn advancing_records(chunk: &Chunk) -> Vec<u32> {
 /// intervals between records, and for a shared source, whose clock only the slowest reader advances.
 fn without_repeated_clocks(chunk: &Chunk) -> (RecordClocks, Option<Arc<MixedSources>>) {
     let mut records = advancing_records(chunk);
-    // The position of a record in its file is counted.
-    let needs_all = chunk.mixed.is_some() && chunk.sender.has_positions;
-    if needs_all || 2 * records.len() >= chunk.clocks.len() {
+    if 2 * records.len() >= chunk.clocks.len() {
         return (chunk.clocks.clone(), chunk.mixed.clone());
     }
     let times = records.iter().map(|record| chunk.clocks.times()[*record as usize]).collect();
@@ -256,7 +254,7 @@ mod tests {
     #[test]
     fn causes_are_sent_only_with_their_rows() {
         let (plan, DecodedChunk { mut chunk, inputs, .. }) = decoded([0; 1000].into_iter(), NEVER);
-        chunk.sender.causes = Some(Arc::new(RecordCauses::All((0..1000).map(RecordCause).collect())));
+        chunk.sender.causes = Some(Arc::new(RecordCauses::Read(Box::new(|record| Some(RecordCause(record.into()))))));
         let header = ChunkPacker::new(&plan).pack(&chunk, &inputs);
         assert!(header.len() < 100, "{} bytes", header.len());
         let rows = inputs[0].clone().unwrap().select(&[7, 900]);

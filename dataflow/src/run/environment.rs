@@ -36,6 +36,8 @@ pub struct RunEnvironment {
     pub wanted_keys: BTreeMap<NodeId, Vec<u64>>,
     /// Set for a live run whose input is kept for such a replay.
     pub retention: Option<Arc<Retention>>,
+    /// Whether outputs have ids, so that operators keep the [causes](crate::batch::RowCause) of rows.
+    pub has_ids: bool,
     /// Set for a live run that lists its alarms.
     pub alarms: Option<Arc<AlarmUpdates>>,
     /// The snapshots with which recordings start.

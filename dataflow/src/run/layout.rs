@@ -53,7 +53,7 @@ impl PeerLayout {
             let (bins, shared) = std::mem::take(&mut state.bins).into_iter().partition(|(bin, _)| is_own(bin));
             state.bins = shared;
             let spilled = std::mem::take(&mut state.spilled);
-            (*node, OperatorState { common: Vec::new(), bins, accumulators: None, spilled, ..*state })
+            (*node, OperatorState { common: Vec::new(), bins, edit: Default::default(), spilled, ..*state })
         };
         let is_own =
             |node: NodeId| self.has_own_keys(plan, node) && !outlives_input(&plan.nodes[node as usize].op, chunk);
@@ -78,9 +78,9 @@ impl PeerLayout {
             // A copy takes no snapshots, so it must not track changes for the next one.
             let since = state.since.filter(|_| take != InputRouting::Broadcast || self.process == 0);
             let common = state.common.clone();
-            let accumulators = state.accumulators.clone();
+            let edit = state.edit.clone();
             let spilled = if (0..=u8::MAX).any(is_own) { state.spilled.clone() } else { Default::default() };
-            (*node, OperatorState { common, bins: bins.collect(), since, accumulators, spilled, ..*state })
+            (*node, OperatorState { common, bins: bins.collect(), since, edit, spilled, ..*state })
         };
         states.iter().map(select).collect()
     }

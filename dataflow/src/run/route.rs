@@ -137,14 +137,3 @@ pub fn spread(routing: InputRouting, inputs: &[Spread]) -> Spread {
         InputRouting::Broadcast => Spread::Broadcast,
     }
 }
-
-/// Returns for each node whether rows can reach it in another process than the one that read their record.
-pub fn leaves_process(plan: &Plan) -> Vec<bool> {
-    let layout = PeerLayout { process: 0, processes: 2, threads: 1 };
-    let mut leaves: Vec<bool> = Vec::with_capacity(plan.nodes.len());
-    for node in &plan.nodes {
-        let moves = !matches!(input_routing(node, &[], layout), InputRouting::InPlace | InputRouting::PerProcess);
-        leaves.push(moves || node.inputs.iter().any(|input| leaves[*input as usize]));
-    }
-    leaves
-}

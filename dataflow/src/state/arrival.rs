@@ -1,7 +1,7 @@
 //! A record's position in the arrival order of a run. It breaks ties between windows or matches that fire together.
 
 use crate::batch::result_rank::ResultRank;
-use crate::batch::{Origin, RowTag, Rows, phase};
+use crate::batch::{Origin, RecordCause, RowTag, Rows, phase};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 /// A record's position in arrival order.
@@ -29,6 +29,20 @@ impl Arrival {
     /// Returns the chunk and index of the causing record.
     pub fn record(self) -> (u64, u64) {
         (self.record >> 24, self.record & ((1 << 24) - 1))
+    }
+
+    /// Returns the [short](crate::batch::RecordCause::short) cause that was stored with the record. Without one, the record
+    /// is from a checkpoint of a run whose outputs had no ids, so this position is the same in every run.
+    pub fn cause_or_own(self, stored: u64) -> u64 {
+        if stored == 0 { RecordCause::of([self.record, self.number.into()]).short(0) } else { stored }
+    }
+
+    pub fn tag(self) -> RowTag {
+        RowTag { number: self.number, origin: self.origin }
+    }
+
+    pub fn with_origin(self, origin: Origin) -> Arrival {
+        Arrival { origin, ..self }
     }
 
     /// Returns the position for a deadline expiry, which sorts after all records with the same time.

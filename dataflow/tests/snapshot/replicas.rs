@@ -3,7 +3,7 @@
 
 use crate::snapshot::random::Lines;
 use crate::snapshot::run::{CLOCK, Part, RunResult, run, stored};
-use rarog_dataflow::rt::{ReplicaStates, join_watermarks};
+use rarog_dataflow::rt::migrate::{ReplicaStates, join_watermarks};
 use rarog_dataflow::state::snapshot::{OperatorStates, bin, hash_values, newest_states, peer};
 use rarog_lang::plan::Plan;
 use rarog_lang::value::Value;

@@ -584,6 +584,12 @@ pub struct SequenceEvent {
 }
 
 impl SequenceEvent {
+    /// Returns where it captures a record: its input, a slot, and the input column of each column of that slot.
+    pub fn targets(&self) -> impl Iterator<Item = (u32, u32, &[Option<u32>])> {
+        let member = self.member.iter().map(|member| (self.input, member.slot, &member.columns[..]));
+        std::iter::once((self.input, self.slot, &self.columns[..])).chain(member)
+    }
+
     /// Returns all conditions that a record must satisfy.
     pub fn conditions(&self) -> Vec<Expr> {
         let compare = |op, a: &Expr, b: &Expr| Expr::Binary(op, Box::new(a.clone()), Box::new(b.clone()));

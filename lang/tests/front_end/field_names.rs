@@ -4,8 +4,8 @@ use crate::common::{problems, shape};
 use rarog_lang::compile::{CompileOptions, compile};
 use rarog_lang::describe::operator;
 use rarog_lang::format::format;
+use rarog_lang::identity::ProgramIdentity;
 use rarog_lang::plan::Plan;
-use rarog_lang::stable_id::stable_ids;
 
 /// Uses the field `FIELD` in every position.
 const PROGRAM: &str = r#"event E: FIELD: int, m: any, ts: timestamp
@@ -46,7 +46,8 @@ fn descriptions(text: &str) -> String {
 #[test]
 fn quoted_names_behave_like_identifiers() {
     let plain = PROGRAM.replace("FIELD", "qq");
-    assert_eq!(stable_ids(&plan(&PROGRAM.replace("FIELD", "`qq`"))), stable_ids(&plan(&plain)));
+    let id = |text: &str| ProgramIdentity::of(&plan(text)).id;
+    assert_eq!(id(&PROGRAM.replace("FIELD", "`qq`")), id(&plain));
     for name in ["cs-method", "id.orig_h", "null", "größe in °C", "a\\", "# /* {'}", "1"] {
         let quoted = format!("`{name}`");
         let text = PROGRAM.replace("FIELD", &quoted);

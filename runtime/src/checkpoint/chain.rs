@@ -20,7 +20,7 @@ use rarog_dataflow::state::snapshot::{
     LaterState, OperatorState, SnapshotError, StateView, later_states, newest_states,
 };
 use rarog_plan::hash::hash128;
-use rarog_plan::stable_id::StableId;
+use rarog_plan::identity::StableId;
 use std::borrow::Cow;
 use std::collections::{BTreeMap, VecDeque};
 
@@ -469,7 +469,6 @@ mod tests {
     use crate::checkpoint::manifest::{Manifest, OperatorManifest};
     use crate::checkpoint::{Checkpoints, InitialState};
     use crate::support::reporter::Reporter;
-    use rarog_plan::plan::Plan;
     use rarog_testkit::assert_fails_with_any;
 
     /// Creates a checkpoint after `chunk` with a self-contained state.
@@ -483,7 +482,14 @@ mod tests {
         let id = StableId(1, 2);
         let stream = "S".into();
         let does = "window".into();
-        let operator = OperatorManifest { id, lineage: None, stream, does, version: 1, parts: format::parts(&state) };
+        let operator = OperatorManifest {
+            id,
+            identity: Default::default(),
+            stream,
+            does,
+            version: 1,
+            parts: format::parts(&state),
+        };
         let manifest =
             Manifest { incarnation: 0, key_hash: 6, ..Manifest::example(chunk, StableId(3, 4), vec![operator]) };
         Checkpoint { manifest, states: vec![state], attachments: vec![] }
@@ -567,7 +573,7 @@ mod tests {
     fn chain_is_accepted_as_initial_state() {
         let content = whole(&CheckpointChain::default().extend(checkpoint(4, 10)), &mut BTreeMap::new());
         let state = InitialState::of(content);
-        let begun = Checkpoints::of_cluster("p", 0, &Plan::default(), Some(state), None, &Reporter::new(|_| {}));
+        let begun = Checkpoints::of_cluster("p", 0, &Default::default(), Some(state), None, &Reporter::new(|_| {}));
         // The key hash mismatch is detected last, so parsing has succeeded.
         assert!(begun.err().expect("it is not of this build").to_string().contains("hashes keys"));
     }

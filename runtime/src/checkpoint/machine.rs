@@ -317,11 +317,8 @@ impl CheckpointMachine {
 
     fn complete(&mut self, chunk: u64, state: Box<CompletedState>, now: Instant) {
         let Some(barrier) = self.barriers.get_mut(&chunk) else { return };
-        let Some(input) = &mut barrier.input else { return };
-        if let InputPosition::Live(position) = input {
-            for (source, records) in position.sources.iter_mut().zip(&state.records) {
-                source.records = *records;
-            }
+        if barrier.input.is_none() {
+            return;
         }
         self.pauses.add(state.pause.lasted);
         if self.is_incremental {

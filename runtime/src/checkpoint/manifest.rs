@@ -1,6 +1,7 @@
 //! The manifest of a checkpoint: its pipeline, the input and output positions, and an index of the states that follow.
 
 pub use crate::output::delivery::sink_outputs::SinkManifest;
+use crate::output::delivery::writers::OutputWriter;
 pub use crate::output::position::OutputPosition;
 pub use crate::reader::FileProgress;
 pub use crate::source::SourcePosition;
@@ -8,7 +9,7 @@ use rarog_connectors::partitions::PartitionPosition;
 use rarog_dataflow::codec::CodecState;
 use rarog_dataflow::decode::TextForm;
 pub use rarog_dataflow::manifest::{OperatorManifest, StatePart};
-use rarog_plan::stable_id::StableId;
+use rarog_plan::identity::StableId;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -31,7 +32,7 @@ pub struct Manifest {
     pub written: i64,
     /// The hash of a fixed key, to detect a build that hashes keys differently.
     pub key_hash: u64,
-    /// A hash of the stable ids of all operators.
+    /// See [`ProgramIdentity::id`](rarog_plan::identity::ProgramIdentity::id).
     pub program: StableId,
     /// The position from which input is resumed.
     pub input: InputPosition,
@@ -124,6 +125,9 @@ pub struct LivePosition {
     /// The `.to` of the program, by which pending outputs find their sink after an edit.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub writes: Vec<rarog_plan::edit::Endpoint>,
+    /// The output nodes, in the order of the program.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub writers: Vec<OutputWriter>,
 }
 
 impl LivePosition {

@@ -152,8 +152,6 @@ pub struct CompletedState {
     pub states: OperatorStates,
     /// How long the operators took to serialize it.
     pub pause: SnapshotPause,
-    /// For each source of a live run, the number of records up to the barrier.
-    pub records: Vec<u64>,
     /// The lengths of the output files.
     pub outputs: Vec<OutputPosition>,
     /// Output files to sync before the checkpoint is stored.
@@ -182,7 +180,7 @@ impl Checkpoints {
     pub fn open(
         settings: &CheckpointSettings,
         pipeline: &str,
-        plan: &Plan,
+        plan: &Arc<Plan>,
         output: Arc<StandardOutput>,
         reporter: &Reporter,
     ) -> Result<(Arc<Checkpoints>, Option<ResumePoint>), CheckpointError> {
@@ -244,7 +242,7 @@ impl Checkpoints {
     pub fn of_cluster(
         pipeline: &str,
         incarnation: u64,
-        plan: &Plan,
+        plan: &Arc<Plan>,
         state: Option<InitialState>,
         shared: Option<(Arc<dyn CheckpointStorage>, Duration)>,
         reporter: &Reporter,
@@ -677,7 +675,7 @@ mod tests {
         let shared = Arc::new(ReorderingStorage::default());
         let target = (shared.clone() as _, Duration::ZERO);
         let reporter = Reporter::new(|_| {});
-        let begun = Checkpoints::of_cluster("p", 0, &Plan::default(), None, Some(target), &reporter);
+        let begun = Checkpoints::of_cluster("p", 0, &Arc::default(), None, Some(target), &reporter);
         let checkpoints = begun.expect("there is nothing to resume").0;
         for (chunk, is_last, kind) in [(5, false, Barrier::Changes), (9, true, Barrier::AllChanges)] {
             assert_eq!(checkpoints.begin(chunk, is_last), kind);
@@ -696,7 +694,7 @@ mod tests {
     #[test]
     fn partial_state_is_not_stored() {
         let compiled = rarog_lang::compile::compile("stream S = A .limit(3) .emit(v: v)", &Default::default());
-        let plan = compiled.plan.expect("it has no errors");
+        let plan = Arc::new(compiled.plan.expect("it has no errors"));
         let limit = plan.nodes.iter().position(|node| node.op.has_state()).expect("a limit counts") as u32;
         let shared = Arc::new(ReorderingStorage::default());
         let target = (shared.clone() as _, Duration::from_hours(1));
@@ -719,7 +717,7 @@ mod tests {
     #[test]
     fn finish_closes_copy_requests() {
         let target = (Arc::new(ReorderingStorage::default()) as _, Duration::ZERO);
-        let begun = Checkpoints::of_cluster("p", 0, &Plan::default(), None, Some(target), &Reporter::new(|_| {}));
+        let begun = Checkpoints::of_cluster("p", 0, &Arc::default(), None, Some(target), &Reporter::new(|_| {}));
         let checkpoints = begun.expect("there is nothing to resume").0;
         let mut before = checkpoints.request();
         assert_eq!(before.try_recv(), Err(TryRecvError::Empty));
@@ -732,7 +730,7 @@ mod tests {
     fn pending_copy_is_not_stored_at_finish() {
         let shared = Arc::new(ReorderingStorage::default());
         let target = (shared.clone() as _, Duration::ZERO);
-        let begun = Checkpoints::of_cluster("p", 0, &Plan::default(), None, Some(target), &Reporter::new(|_| {}));
+        let begun = Checkpoints::of_cluster("p", 0, &Arc::default(), None, Some(target), &Reporter::new(|_| {}));
         let checkpoints = begun.expect("there is nothing to resume").0;
         let mut copy = checkpoints.request();
         for (chunk, is_last, kind) in [(5, false, Barrier::Whole), (9, true, Barrier::AllChanges)] {
@@ -750,7 +748,7 @@ mod tests {
 
     #[test]
     fn callbacks_are_reentrant() {
-        let begun = Checkpoints::of_cluster("p", 0, &Plan::default(), None, None, &Reporter::new(|_| {}));
+        let begun = Checkpoints::of_cluster("p", 0, &Arc::default(), None, None, &Reporter::new(|_| {}));
         let checkpoints = begun.expect("there is nothing to resume").0;
         let weak = Arc::downgrade(&checkpoints);
         let seen = Arc::new(Mutex::new(Vec::new()));
@@ -773,7 +771,7 @@ mod tests {
     fn sync_failure_stops_checkpoints() {
         let shared = Arc::new(ReorderingStorage::default());
         let target = (shared.clone() as _, Duration::ZERO);
-        let begun = Checkpoints::of_cluster("p", 0, &Plan::default(), None, Some(target), &Reporter::new(|_| {}));
+        let begun = Checkpoints::of_cluster("p", 0, &Arc::default(), None, Some(target), &Reporter::new(|_| {}));
         let checkpoints = begun.expect("there is nothing to resume").0;
         let losses = Arc::new(Mutex::new(0));
         let of_callback = losses.clone();
@@ -801,7 +799,7 @@ mod tests {
             let mut checkpoint = Checkpoint::read(stored).expect("valid checkpoint");
             (checkpoint.manifest.chunk, checkpoint.manifest.written) = (chunk, i64::MIN);
             let state = InitialState::of(checkpoint.bytes());
-            Checkpoints::of_cluster("p", 0, &Plan::default(), Some(state), None, &Reporter::new(|_| {}))
+            Checkpoints::of_cluster("p", 0, &Arc::default(), Some(state), None, &Reporter::new(|_| {}))
         };
         let start = resumed(7).expect("valid checkpoint").1.expect("has a resume point").start;
         assert_eq!(start.chunk, 8);
@@ -814,7 +812,7 @@ mod tests {
         for is_connected in [false, true] {
             let storage: Arc<dyn CheckpointStorage> = Arc::new(MemoryStorage::default());
             let hourly = Some((storage, Duration::from_hours(1)));
-            let opened = Checkpoints::of_cluster("p", 0, &Plan::default(), None, hourly, &Reporter::new(|_| {}));
+            let opened = Checkpoints::of_cluster("p", 0, &Arc::default(), None, hourly, &Reporter::new(|_| {}));
             let checkpoints = opened.expect("there is nothing to restore").0;
             let of_outbox = checkpoints.clone();
             let on_change = Arc::new(move |is_awaited| of_outbox.outputs_changed(is_awaited));

@@ -18,8 +18,8 @@ use parking_lot::Mutex;
 use rarog_dataflow::run::PeerLayout;
 use rarog_dataflow::state::snapshot::{OperatorState, OperatorStates};
 use rarog_dataflow::state::spill::SegmentSource;
+use rarog_plan::identity::StableId;
 use rarog_plan::plan::{NodeId, Plan};
-use rarog_plan::stable_id::StableId;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -168,7 +168,7 @@ impl PartWriter {
     pub fn new(
         storage: Arc<dyn PartStorage>,
         epoch: u64,
-        plan: &Plan,
+        plan: &Arc<Plan>,
         layout: PeerLayout,
         chain: CheckpointChain,
     ) -> PartWriter {

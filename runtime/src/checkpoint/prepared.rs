@@ -16,8 +16,8 @@ use bytes::Bytes;
 use rarog_dataflow::clock::ClockMode;
 use rarog_dataflow::rt::{PreparedOperators, StartPoint};
 use rarog_dataflow::state::snapshot::LaterState;
+use rarog_plan::identity::StableId;
 use rarog_plan::plan::{NodeId, Plan};
-use rarog_plan::stable_id::StableId;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 

@@ -320,7 +320,7 @@ mod tests {
     use super::super::manifest::*;
     use super::*;
     use rarog_dataflow::state::snapshot::OperatorState;
-    use rarog_plan::stable_id::StableId;
+    use rarog_plan::identity::StableId;
     use rarog_testkit::{Scratch, assert_fails, assert_fails_with_any};
 
     fn checkpoint(chunk: u64) -> Checkpoint {
@@ -332,7 +332,7 @@ mod tests {
         };
         let operator = OperatorManifest {
             id: StableId(1, 2),
-            lineage: None,
+            identity: Default::default(),
             stream: "S".into(),
             does: "window".into(),
             version: 1,

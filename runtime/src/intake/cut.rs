@@ -144,7 +144,7 @@ impl LiveIntake {
                 checkpoints.hurry();
             }
         }
-        let identity = self.parts.divided_ids.as_ref().filter(|ids| ids.units.sends_causes).map(|ids| ids.identity);
+        let needs_causes = self.parts.needs_causes;
         let progress = self.parts.progress.clone();
         let clocks = self.clocks.clone();
         let replies = self.replies.clone();
@@ -159,7 +159,7 @@ impl LiveIntake {
             decoded.skip(skipped);
             bounds.apply(decoded.chunk.clocks.to_mut());
             replies.send(&mut decoded, source_of_inlet.as_deref());
-            decoded.chunk.sender.causes = identity.map(|identity| of_messages(identity, &messages, &of_records));
+            decoded.chunk.sender.causes = needs_causes.then(|| of_messages(messages.clone(), of_records.clone()));
             let one_each = of_records.len() == messages.len() && (0..).zip(&of_records).all(|(at, of)| at == *of);
             if !one_each {
                 progress.records(seq, of_records);

@@ -1,12 +1,13 @@
 //! Cuts the records of texts into chunks.
 
 use super::{IntakeState, LiveIntake, ObservedRecords};
-use crate::output::delivery::causes::of_mixed_records;
+use crate::output::delivery::causes::{self, SourceText};
 use crate::output::delivery::progress::{ChunkInlets, ChunkOrigin};
 use crate::source::{MixedText, TextRecords};
 use rarog_dataflow::batch::{Chunk, MixedSources};
-use rarog_dataflow::decode::{DecodedMessages, TextSyntax, TimeCarry, batch_offset_after, interleave};
+use rarog_dataflow::decode::{DecodedMessages, RecordLines, TextSyntax, TimeCarry, batch_offset_after, interleave};
 use rarog_dataflow::rt::PullResult;
+use rarog_dataflow::state::snapshot::hash_bytes;
 use rarog_plan::plan::Subscription;
 use std::sync::Arc;
 
@@ -34,6 +35,11 @@ impl LiveIntake {
         let connector = subscriptions.get(records.source as usize).map(|of| of.connector);
         let needs_order = |of: &Subscription| Some(of.connector) == connector && of.needs_file_order();
         records.by_arrival && !subscriptions.iter().any(needs_order)
+    }
+
+    /// Returns what identifies a source in the causes of its records, if those are needed.
+    pub(super) fn source_identity(&self, state: &IntakeState, source: u32) -> Option<u64> {
+        self.parts.needs_causes.then(|| hash_bytes(state.position.sources[source as usize].name.as_bytes()))
     }
 
     fn time_carry(&self, state: &mut IntakeState, records: &TextRecords) -> TimeCarry {
@@ -69,10 +75,7 @@ impl LiveIntake {
         });
         self.parts.progress.open(chunk.seq, inlet, ChunkOrigin::Positions);
         let carry = self.time_carry(state, &records);
-        // The records of a shared glob have no order that is the same in every run.
-        let shared = self.parts.divided_ids.as_ref().filter(|ids| ids.units.is_shared(*source));
-        let identity = shared.filter(|ids| ids.units.has_ids).map(|ids| ids.identity);
-        chunk.sender.has_positions = shared.is_none();
+        let source = self.source_identity(state, *source);
         let decoder = self.decoder.clone();
         let clocks = self.clocks.clone();
         PullResult::Chunk(Box::new(move || {
@@ -82,7 +85,8 @@ impl LiveIntake {
             // A line without a timestamp counts as written when it is read.
             decoded.chunk.has_waited = has_waited && decoded.chunk.arrival_time().is_none();
             bounds.apply(decoded.chunk.clocks.to_mut());
-            decoded.chunk.sender.causes = identity.map(|identity| of_mixed_records(identity, &part, &decoded));
+            decoded.chunk.sender.causes = source
+                .map(|source| causes::of_text(SourceText { source, lines: RecordLines::new(part, &mut decoded) }));
             clocks.lock().decoded_chunk(&decoded.chunk, decoded.last_timing());
             decoded
         }))
@@ -95,8 +99,7 @@ impl LiveIntake {
         inlet: u32,
         MixedText { parts, order, bounds }: MixedText,
     ) -> PullResult {
-        let mut chunk = self.add_unit(state, chunk, inlet, &bounds);
-        chunk.sender.has_positions = true;
+        let chunk = self.add_unit(state, chunk, inlet, &bounds);
         let of_lines = || order.iter().map(|part| &parts[*part as usize]);
         let mixed = MixedSources::new(of_lines().map(|(_, records)| records.source).collect());
         let inlets = ChunkInlets { first: inlet, by_message: of_lines().map(|(inlet, _)| *inlet as u32).collect() };
@@ -109,19 +112,29 @@ impl LiveIntake {
         let pass = |(_, mut records): (usize, TextRecords)| {
             let batch = self.pass_text(state, &mut records);
             let carry = self.time_carry(state, &records);
-            (records, batch, carry)
+            let source = self.source_identity(state, records.source);
+            (records, batch, carry, source)
         };
         let parts: Vec<_> = parts.into_iter().map(pass).collect();
         let decoder = self.decoder.clone();
         let clocks = self.clocks.clone();
         let progress = self.parts.progress.clone();
         PullResult::Chunk(Box::new(move || {
-            let decode = |(records, batch, carry): (TextRecords, i64, TimeCarry)| {
-                decoder.text_of(&records.reading, chunk.clone(), &records.part, batch, &carry)
+            let mut texts = Vec::new();
+            let decode = |(records, batch, carry, source): (TextRecords, i64, TimeCarry, Option<u64>)| {
+                let mut decoded = decoder.text_of(&records.reading, chunk.clone(), &records.part, batch, &carry);
+                texts.extend(
+                    source.map(|source| SourceText { source, lines: RecordLines::new(records.part, &mut decoded) }),
+                );
+                decoded
             };
             let parts = parts.into_iter().map(decode).collect();
-            let DecodedMessages { chunk: decoded, messages: lines } =
+            let DecodedMessages { chunk: mut decoded, messages: lines } =
                 interleave(Chunk { mixed: Some(Arc::new(mixed)), ..chunk }, parts, &order);
+            if !texts.is_empty() {
+                decoded.chunk.sender.causes =
+                    Some(causes::of_texts(texts, lines.iter().map(|line| order[*line as usize])));
+            }
             if lines.len() != order.len() {
                 progress.records(decoded.chunk.seq, lines);
             }

@@ -39,7 +39,6 @@ pub use reinjection::{InjectionTarget, ReinjectedMessage};
 
 use crate::checkpoint::{Checkpoints, LivePosition};
 use crate::order::{SourceGraph, SourceTimes};
-use crate::output::delivery::output_id::ProducerIdentity;
 use crate::output::delivery::progress::DeliveryProgress;
 use crate::source::history::{HistoryProgress, HistorySource};
 use crate::source::{ChunkBody, MergeScope, MergedSources, OpenSource, TextRecords};
@@ -125,16 +124,12 @@ pub struct IntakeParts {
     pub incident: IncidentHook,
     /// Set if the pipeline runs on several workers.
     pub(crate) member: Option<Arc<dyn Peers>>,
-    pub divided_ids: Option<DividedIds>,
+    /// How its members divide the input.
+    pub units: Option<InputUnits>,
+    /// Whether chunks get the [causes](rarog_dataflow::batch::ChunkSender::causes) of their records.
+    pub needs_causes: bool,
     /// Knows when shelvings end.
     pub alarms: Option<Arc<AlarmBoard>>,
-}
-
-/// Determines the causes that chunks carry if a pipeline is configured for several workers. A worker that is left alone
-/// needs them too, so that the outputs it repeats keep their ids.
-pub struct DividedIds {
-    pub units: InputUnits,
-    pub identity: ProducerIdentity,
 }
 
 pub struct LiveIntake {
@@ -552,7 +547,7 @@ impl LiveIntake {
         match source {
             OpenSource::Messages(routed) => routed.mixes = mixes,
             OpenSource::Text(text) => {
-                let is_shared = self.parts.divided_ids.as_ref().is_some_and(|ids| ids.units.is_shared(text.source()));
+                let is_shared = self.parts.units.as_ref().is_some_and(|units| units.is_shared(text.source()));
                 text.mixes = mixes && !is_shared && !self.plan.has_history() && !self.decoder.readings().is_stateful();
             }
             OpenSource::Polled(_) => {}

@@ -3,6 +3,7 @@
 use super::clocks::ChunkArrival;
 use super::loading::LoadSign;
 use super::{IntakeState, LiveIntake, ObservedRecords};
+use crate::output::delivery::causes::of_fetch;
 use crate::output::delivery::progress::ChunkOrigin;
 use crate::source::{ChunkBody, MessageBatch, OpenSource, PolledTable, RefreshPart};
 use rarog_connectors::connector::{Backlog, ConnectionState};
@@ -119,13 +120,15 @@ impl LiveIntake {
         part: RefreshPart,
     ) -> PullResult {
         let source = chunk.source;
-        chunk.sender.has_positions = true;
+        let first = state.position.sources[source as usize].records;
+        chunk.sender.causes = self.source_identity(state, source).map(|source| of_fetch(source, first));
         let seq = chunk.seq;
         self.parts.progress.open(seq, inlet, ChunkOrigin::Positions);
         let OpenSource::Polled(polled) = &mut state.sources[inlet as usize] else {
             unreachable!("only polled sources yield refresh parts")
         };
         let decoded = polled.decode(chunk, &part);
+        state.position.sources[source as usize].records += decoded.chunk.clocks.len() as u64;
         self.parts.observers.show(
             seq,
             || decoded.records,

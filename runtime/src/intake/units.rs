@@ -9,8 +9,7 @@ use crate::wiring::{SinkEndpoint, SourceEndpoint, SourceRoute, Wiring};
 use rarog_connectors::connector::{SinkSetup, SourceUnits};
 use rarog_connectors::partitions::PartitionShare;
 use rarog_dataflow::clock::history::HistoryEnd;
-use rarog_dataflow::run::route::leaves_process;
-use rarog_plan::plan::{Distribution, MessageFormat, NodeId, Op, PartitionKey, Plan, Window};
+use rarog_plan::plan::{Distribution, MessageFormat, NodeId, PartitionKey, Plan};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -43,10 +42,6 @@ pub struct InputUnits {
     pub has_checkpoints: bool,
     /// Whether the clock of a shared source is the minimum over its readers.
     merges_clocks: bool,
-    /// Whether rows carry the [causes](rarog_dataflow::batch::ChunkSender::causes) of their messages.
-    pub sends_causes: bool,
-    /// Whether any output has an id.
-    pub has_ids: bool,
     /// See [`Wiring::ended_history`].
     pub ended_history: Option<Arc<Vec<HistoryEnd>>>,
     /// Whether other members would read some of the input, if the history had ended.
@@ -59,20 +54,6 @@ fn has_stateful_format(end: &SourceEndpoint, plan: &Plan) -> bool {
     subscriptions.any(
         |index| matches!(&plan.subscriptions[*index as usize].form.format, MessageFormat::Codec(of) if of.is_stateful),
     )
-}
-
-/// Returns for each node whether it can have rows that a record causes directly.
-fn has_direct_rows(plan: &Plan) -> Vec<bool> {
-    let mut direct: Vec<bool> = Vec::with_capacity(plan.nodes.len());
-    for node in &plan.nodes {
-        direct.push(match &node.op {
-            Op::Input(_) | Op::Late { .. } => true,
-            Op::Join(_) | Op::Sequence(_) | Op::Alarm(_) => false,
-            Op::Window { window, allowed_lateness: 0, .. } if !matches!(window, Window::Count { .. }) => false,
-            _ => node.inputs.iter().any(|input| direct[*input as usize]),
-        });
-    }
-    direct
 }
 
 /// Returns whether every member opens a sink, for the outputs that it computes.
@@ -164,11 +145,6 @@ impl InputUnits {
                 sources[route.source as usize] = if is_ordered(route) { UnitReader::One(*home) } else { *reader };
             }
         }
-        let leaves = leaves_process(plan);
-        let direct = has_direct_rows(plan);
-        let sinks = wiring.sending.iter().enumerate().filter_map(|(node, output)| Some((node, output.as_ref()?.sink)));
-        let with_ids: Vec<_> =
-            sinks.filter(|(node, sink)| direct[*node] && wiring.sinks[*sink].setup.sends_messages()).collect();
         InputUnits {
             members,
             endpoints,
@@ -176,8 +152,6 @@ impl InputUnits {
             globs,
             has_checkpoints,
             merges_clocks: plan.remembers_records(),
-            sends_causes: with_ids.iter().any(|(node, sink)| leaves[*node] || is_on_primary(wiring, *sink)),
-            has_ids: !with_ids.is_empty(),
             ended_history: wiring.ended_history.clone(),
             waits_for_history: false,
         }

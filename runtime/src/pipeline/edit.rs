@@ -1,6 +1,7 @@
 //! Carries the positions and pending outputs of a checkpoint over to a program that may have been edited.
 
 use crate::checkpoint::{LivePosition, SinkOutputs, SourcePosition};
+use crate::output::delivery::writers::OutputWriter;
 use crate::source::history::HistoryPosition;
 use crate::wiring::Wiring;
 use rarog_plan::edit::{Edit, Endpoint, Impact, ImpactKind, OperatorOutcome, PositionKeeper};
@@ -75,8 +76,10 @@ pub(super) fn carry_over(
             *source = continued(std::mem::take(source), &saved.sources[*place], &all);
         }
     }
+    let mut writers = fresh.writers;
+    OutputWriter::inherit(&mut writers, &saved.writers);
     CarriedPosition {
-        position: LivePosition { sources, partitions, writes: fresh.writes, ..saved.clone() },
+        position: LivePosition { sources, partitions, writes: fresh.writes, writers, ..saved.clone() },
         places,
         impacts,
     }

@@ -141,7 +141,6 @@ impl PipelineHost {
             return Ok(());
         };
         state.syncs = ends.sinks.iter().filter_map(|open| open.sink.barrier(seq)).collect();
-        state.records = ends.positions.lock().clone();
         if let Some(primary) = &self.parts.member {
             // The position of each member waits for its confirmations.
             primary.send_state(chunk, state);

@@ -5,9 +5,9 @@ use super::{LivePipeline, refetch, sinks};
 use crate::checkpoint::{Checkpoints, SinkOutputs};
 use crate::intake::alarms::AlarmBoard;
 use crate::intake::loading::LoadingSource;
-use crate::intake::units::InputUnits;
 use crate::intake::{self, IntakeParts, LiveIntake, Wakers};
 use crate::order::SourceGraph;
+use crate::output::delivery::causes::needs_record_causes;
 use crate::output::delivery::output_id::ProducerIdentity;
 use crate::output::delivery::progress::DeliveryProgress;
 use crate::output::sink::resend::Resends;
@@ -86,13 +86,12 @@ impl LivePipeline {
         let certificates = certificates(&mut wiring);
 
         let opening = Opening::new(name, &wiring, &mut beginning, context, options);
-        let units = opening.input_units(&wiring, &graph);
         let outputs = opening.outputs(&mut wiring, take(&mut beginning.outputs))?;
-        let ends = opening.connector_ends(&mut wiring, &outputs, &beginning, units.is_some());
+        let ends = opening.connector_ends(&mut wiring, &outputs, &beginning);
         let source_names = ends.source_names.clone();
         let LiveStart { start, position, only_delivers, checkpointed_at, .. } = beginning;
         let places = position.sources.clone();
-        let parts = opening.intake_parts(&wiring.sources, &outputs, loading, graph, units, checkpointed_at);
+        let parts = opening.intake_parts(&wiring.sources, &outputs, loading, graph, checkpointed_at);
         let intake = Arc::new(LiveIntake::new(parts, &opening.plan, &wiring.idle, start.chunk, position));
         opening.attach(&intake, &mut wiring, &outputs);
         let host = opening.host(ends, storing, wiring.requests)?;
@@ -195,6 +194,7 @@ impl<'o> Opening<'o> {
             retention: budget
                 .map(|budget| budget.retention(ClockMode::live(wiring.idle.len()), beginning.start.state_bytes())),
             alarms: alarms.as_ref().map(|_| Arc::default()),
+            has_ids: wiring.sinks.iter().any(|end| end.setup.sends_messages()),
             slice_rows: options.chunk_rows,
             spill: RunSpill::new(options.spill.clone()),
             ..RunEnvironment::new(&plan)
@@ -219,16 +219,6 @@ impl<'o> Opening<'o> {
 
     fn is_periodic(&self) -> bool {
         sinks::is_periodic(self.checkpoints.as_deref(), self.options)
-    }
-
-    /// Returns the units by which members divide the input, also if the pipeline has no other members yet.
-    fn input_units(&self, wiring: &Wiring, graph: &SourceGraph) -> Option<InputUnits> {
-        match &self.options.member {
-            Some(member) => Some(member.units.clone()),
-            None => {
-                self.options.wants_members.then(|| InputUnits::assign(wiring, &graph.relations, 1, self.is_periodic()))
-            }
-        }
     }
 
     /// Opens the sinks, with the outputs that the checkpoint has `left` for them.
@@ -256,7 +246,6 @@ impl<'o> Opening<'o> {
         outputs: &OpenOutputs,
         loading: Vec<LoadingSource>,
         graph: Arc<SourceGraph>,
-        units: Option<InputUnits>,
         checkpointed_at: Option<i64>,
     ) -> IntakeParts {
         let Opening { options, watch, .. } = self;
@@ -283,7 +272,8 @@ impl<'o> Opening<'o> {
             reads_past: options.period.is_some(),
             member: options.member.clone().map(|member| member as _),
             alarms: self.alarms.clone(),
-            divided_ids: units.map(|units| intake::DividedIds { units, identity: self.identity }),
+            units: options.member.as_ref().map(|member| member.units.clone()),
+            needs_causes: self.env.has_ids && needs_record_causes(&self.plan),
         }
     }
 
@@ -297,25 +287,17 @@ impl<'o> Opening<'o> {
         stop_with(&self.context.stop, &self.stop, Arc::downgrade(intake));
     }
 
-    fn connector_ends(
-        &self,
-        wiring: &mut Wiring,
-        outputs: &OpenOutputs,
-        beginning: &LiveStart,
-        has_divided_ids: bool,
-    ) -> ConnectorEnds {
+    fn connector_ends(&self, wiring: &mut Wiring, outputs: &OpenOutputs, beginning: &LiveStart) -> ConnectorEnds {
         ConnectorEnds {
             plan: self.plan.clone(),
-            senders: OutputSender::of_nodes(&self.plan, take(&mut wiring.sending)),
+            senders: OutputSender::of_nodes(&self.plan, take(&mut wiring.sending), &beginning.position.writers),
             sinks: outputs.sinks.clone(),
             progress: self.progress.clone(),
             sink_reports: outputs.reports.clone(),
             identity: self.identity,
             source_names: wiring.sources.iter().map(|end| end.name.clone()).collect(),
             retention: self.env.retention.clone(),
-            has_divided_ids,
             outputs_changed: sinks::on_change(self.checkpoints.as_ref(), self.options),
-            positions: Mutex::new(beginning.position.sources.iter().map(|source| source.records).collect()),
             takes_slice: sinks::slice_gate(outputs.sinks.clone(), self.watch.trouble.clone(), self.stop.clone()),
             current: Mutex::default(),
         }

@@ -39,8 +39,6 @@ pub struct PipelineOptions {
     pub successor: Option<SuccessorCheck>,
     /// Set if the pipeline runs on several workers.
     pub member: Option<Arc<Member>>,
-    /// Whether the pipeline is configured for several workers, even if it now runs on one.
-    pub wants_members: bool,
     /// Set if recent input is kept for explanations.
     pub retention: Option<Arc<RetentionBudget>>,
     /// The memory budget of keyed state. Without it, all state stays in memory.

@@ -10,6 +10,7 @@ use crate::checkpoint::{
 };
 use crate::intake::LiveIntake;
 use crate::intake::loading::LoadingSource;
+use crate::output::delivery::writers::OutputWriter;
 use crate::run::replay::MergedInputs;
 use crate::support::reporter::Reporter;
 use crate::wiring::{SourceEndpoint, SourceRoute, Wiring};
@@ -89,7 +90,7 @@ pub struct LiveStart {
 /// The input of a pipeline.
 pub enum RunInput<'r> {
     Connectors(&'r mut Wiring),
-    Files(&'r Plan, &'r MergedInputs),
+    Files(&'r Arc<Plan>, &'r MergedInputs),
 }
 
 impl LiveStart {
@@ -103,7 +104,9 @@ impl LiveStart {
         let fresh = |(name, reads)| SourcePosition { name, reads, ..SourcePosition::default() };
         let sources = wiring.position_names().into_iter().zip(wiring.reads()).map(fresh).collect();
         let writes = Endpoint::outputs(&wiring.plan);
-        let position = LivePosition { sources, writes, clients: wiring.client_ids(), ..LivePosition::default() };
+        let writers = OutputWriter::of(&wiring.plan);
+        let position =
+            LivePosition { sources, writes, writers, clients: wiring.client_ids(), ..LivePosition::default() };
         LiveStart { position, ..LiveStart::default() }
     }
 
@@ -169,7 +172,7 @@ pub fn begin(
             if settings.is_some() && wiring.sources.iter().any(|end| !end.setup.is_repeatable()) {
                 return Err(ResumeError::NotRepeatable);
             }
-            (&*wiring.plan, LiveStart::fresh(wiring))
+            (&wiring.plan, LiveStart::fresh(wiring))
         }
     };
     let Some(settings) = settings else { return Ok(fresh) };

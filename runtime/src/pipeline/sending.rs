@@ -3,17 +3,17 @@
 use crate::checkpoint::SinkOutputs;
 use crate::intake::OutputRoom;
 use crate::output::dead_letters::RecordOrigin;
-use crate::output::delivery::causes::{FiringKind, OutputCounts, OutputIds, RecordPositions};
 use crate::output::delivery::outbox::OutputsChanged;
 use crate::output::delivery::output_id::ProducerIdentity;
 use crate::output::delivery::progress::{ChunkOrigin, DeliveryProgress};
+use crate::output::delivery::writers::{OutputWriter, writing_nodes};
 use crate::output::sink::content::OutputContent;
 use crate::output::sink::{OpenSink, SinkReports};
 use crate::wiring::{EndpointName, NodeOutput};
 use parking_lot::Mutex;
 use rarog_connectors::connector::ConnectionState;
 use rarog_connectors::message::{Outcome, Output};
-use rarog_dataflow::batch::{Chunk, RecordCause, phase};
+use rarog_dataflow::batch::{Chunk, phase};
 use rarog_dataflow::decode::{DeadRecord, RecordRemark};
 use rarog_dataflow::observe::trace::Retention;
 use rarog_dataflow::rt::outputs_in_order;
@@ -29,14 +29,22 @@ const DEFERRED_FLUSH: Duration = Duration::from_secs(2);
 /// Builds the outputs of one sink node.
 pub struct OutputSender {
     content: OutputContent,
-    firing: FiringKind,
+    /// See [`OutputWriter::id`].
+    writer: u64,
 }
 
 impl OutputSender {
     /// `sending` has the output of each node, if it has one.
-    pub fn of_nodes(plan: &Arc<Plan>, sending: Vec<Option<NodeOutput>>) -> Vec<Option<OutputSender>> {
+    pub fn of_nodes(
+        plan: &Arc<Plan>,
+        sending: Vec<Option<NodeOutput>>,
+        writers: &[OutputWriter],
+    ) -> Vec<Option<OutputSender>> {
+        let ids: HashMap<NodeId, u64> =
+            writing_nodes(plan).zip(writers).map(|((node, _), writer)| (node, writer.id)).collect();
         let sender = |(node, sending): (NodeId, Option<NodeOutput>)| {
-            Some(OutputSender { content: OutputContent::new(plan, node, sending?), firing: FiringKind::of(plan, node) })
+            let content = OutputContent::new(plan, node, sending?);
+            Some(OutputSender { content, writer: ids.get(&node).copied().unwrap_or_default() })
         };
         (0..).zip(sending).map(sender).collect()
     }
@@ -56,12 +64,8 @@ pub struct ConnectorEnds {
     pub source_names: Vec<EndpointName>,
     /// Keeps the ids of outputs with their input.
     pub retention: Option<Arc<Retention>>,
-    /// Whether the pipeline is configured for several workers.
-    pub has_divided_ids: bool,
     /// `None` without checkpoints.
     pub outputs_changed: Option<OutputsChanged>,
-    /// The number of records in earlier chunks, for each source with positions.
-    pub positions: Mutex<Vec<u64>>,
     pub takes_slice: OutputRoom,
     pub current: Mutex<SentOutputs>,
 }
@@ -69,7 +73,6 @@ pub struct ConnectorEnds {
 /// What has been sent of the current chunk.
 #[derive(Default)]
 pub struct SentOutputs {
-    counts: HashMap<NodeId, OutputCounts>,
     /// Whether there were outputs, and whether some wait for a checkpoint.
     has_outputs: bool,
     holds: bool,
@@ -126,7 +129,7 @@ impl ConnectorEnds {
 
     /// Called after the last outputs of a chunk. Requests a checkpoint if they need one.
     pub fn end_chunk(&self, chunk: &Chunk, has_barrier: bool) {
-        let SentOutputs { has_outputs, holds, .. } = std::mem::take(&mut *self.current.lock());
+        let SentOutputs { has_outputs, holds } = std::mem::take(&mut *self.current.lock());
         if has_barrier {
             return;
         }
@@ -145,19 +148,13 @@ impl ConnectorEnds {
         let chunk = &completed.chunk;
         self.current.lock().has_outputs |= !completed.outputs.is_empty();
         let origin = self.progress.origin(chunk.seq);
-        // The chunks of other workers are counted too.
-        let origin = if chunk.sender.has_positions { ChunkOrigin::Positions } else { origin };
-        let positions = match origin {
-            ChunkOrigin::Positions => RecordPositions::of(chunk, &mut self.positions.lock()),
-            ChunkOrigin::Messages(_) | ChunkOrigin::Time => RecordPositions::default(),
-        };
         let mut by_sink: Vec<Vec<(&OutputRows, &OutputSender)>> = vec![Vec::new(); self.sinks.len()];
         for of_node in &completed.outputs {
             let Some(sender) = &self.senders[of_node.node as usize] else { continue };
             by_sink[sender.content.sending.sink].push((of_node, sender));
         }
         for (open, nodes) in self.sinks.iter().zip(by_sink).filter(|(_, nodes)| !nodes.is_empty()) {
-            let of_node = |&(rows, sender): &(_, _)| self.outputs(open, rows, sender, chunk, &origin, &positions);
+            let of_node = |&(rows, sender): &(_, _)| self.outputs(open, rows, sender, chunk, &origin);
             let mut outputs: Vec<Vec<Option<Output>>> = nodes.iter().map(of_node).collect();
             let outputs: Vec<Output> = match &mut outputs[..] {
                 [only] => std::mem::take(only).into_iter().flatten().collect(),
@@ -204,7 +201,6 @@ impl ConnectorEnds {
         sender: &OutputSender,
         chunk: &Chunk,
         origin: &ChunkOrigin,
-        positions: &RecordPositions,
     ) -> Vec<Option<Output>> {
         let mut causes: Vec<u64> = rows.pos.iter().map(|pos| pos >> phase::BITS).collect();
         if let ChunkOrigin::Messages(_) = origin {
@@ -215,22 +211,14 @@ impl ConnectorEnds {
             Some(_) => vec![0; causes.len()],
             None => self.progress.caused(chunk.seq, causes.iter().copied()),
         };
-        let mut ids = OutputIds::new(self.identity, *node, sender.firing, origin, positions, &causes);
-        ids.counts = self.current.lock().counts.remove(node).unwrap_or_default();
-        if self.has_divided_ids {
-            ids = ids.divided(chunk.sender.causes.as_ref().map(|causes| causes.of_rows(rows)));
-        }
         let mut retained = vec![0; if self.retention.is_some() { rows.len() } else { 0 }];
-        let outputs = sender.content.outputs(rows, tags, |row, json| {
-            let id = ids.next(rows, row, json);
+        let outputs = sender.content.outputs(rows, tags, |row| {
+            let id = self.identity.output_id(sender.writer, chunk.cause_of(rows, row));
             if let Some(retained) = retained.get_mut(row) {
-                *retained = RecordCause::from(id).0;
+                *retained = id;
             }
-            id.text().into()
+            format!("{id:032x}").into()
         });
-        if chunk.slice.is_some() {
-            self.current.lock().counts.insert(*node, ids.counts.after(rows));
-        }
         if let Some(retention) = &self.retention {
             retention.add_ids(chunk.seq, *node, retained);
         }

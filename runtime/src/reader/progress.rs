@@ -9,6 +9,9 @@ pub struct FileProgress {
     /// The last known path.
     pub path: String,
     pub inode: u64,
+    /// Identifies a followed file in the ids of outputs, however it is rotated. Any other is identified by its path.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub id: Option<u64>,
     /// The length and CRC-32 of its first bytes, which identify it under any name.
     pub head: (u32, u32),
     /// The byte offset of its next record.

@@ -54,7 +54,7 @@ impl ChunkDecoder {
 
     fn decode_text(&self, decoder: &Decoder, recorded: &RecordedChunk, chunk: Chunk, time: TextTime) -> DecodedChunk {
         let [json, evt] = [TextSyntax::JsonLines, TextSyntax::Evt]
-            .map(|syntax| Arc::new(SourceFile { name: "".into(), syntax, event: None }));
+            .map(|syntax| Arc::new(SourceFile { name: "".into(), id: 0, syntax, event: None }));
         let mut records = TimedRecords::default();
         let mut rejected = Vec::new();
         for line in &recorded.lines {

@@ -7,6 +7,7 @@ use rarog_dataflow::codec::CodecState;
 use rarog_dataflow::state::snapshot::OperatorStates;
 use rarog_plan::plan::{Op, Plan};
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 /// The number of checkpoint bytes per line.
 const LINE_BYTES: usize = 3072;
@@ -22,7 +23,7 @@ pub struct RecordedSnapshot {
 }
 
 impl RecordedSnapshot {
-    pub fn into_lines(self, plan: &Plan) -> Vec<String> {
+    pub fn into_lines(self, plan: &Arc<Plan>) -> Vec<String> {
         if self.states.is_empty() && self.codecs.is_empty() {
             return Vec::new();
         }
@@ -42,7 +43,10 @@ impl RecordedSnapshot {
     }
 
     /// Returns the snapshot for `plan`, and the operators that have no state in it.
-    pub fn parse(base64: &str, plan: &Plan) -> Result<(RecordedSnapshot, Vec<String>), Box<dyn std::error::Error>> {
+    pub fn parse(
+        base64: &str,
+        plan: &Arc<Plan>,
+    ) -> Result<(RecordedSnapshot, Vec<String>), Box<dyn std::error::Error>> {
         if base64.is_empty() {
             return Ok(Default::default());
         }

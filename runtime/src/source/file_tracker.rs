@@ -40,6 +40,8 @@ pub(super) struct FileTracker<'s> {
     skipped: HashSet<PathBuf>,
     suspected: HashMap<FileId, SuspectedCopy>,
     logs: BTreeMap<PathBuf, LogRotation>,
+    /// The [id](FileProgress::id) of the file that was opened last for each log.
+    latest_ids: HashMap<PathBuf, u64>,
     /// The stored positions of files that no longer match.
     dormant: Vec<FileProgress>,
     /// The logs whose files were rotated during a downtime, or among several members during a pause, until a scan has ended.
@@ -93,6 +95,7 @@ impl<'s> FileTracker<'s> {
             skipped: HashSet::new(),
             suspected: HashMap::new(),
             logs: BTreeMap::new(),
+            latest_ids: start.saved.iter().filter_map(|saved| Some((saved.log().into(), saved.id?))).collect(),
             dormant: Vec::new(),
             displaced: HashSet::new(),
             sighted: SightedLogs::of_positions(start.share.as_ref().map_or(&[], |share| &share.stored_logs)),
@@ -612,7 +615,12 @@ impl<'s> FileTracker<'s> {
         Ok(())
     }
 
-    fn add(&mut self, file: TrackedFile, from: FileProgress) {
+    fn add(&mut self, file: TrackedFile, mut from: FileProgress) {
+        if self.start.set.follows && from.id.is_none() {
+            let latest = self.latest_ids.entry(file.log.clone()).or_default();
+            *latest = file.successor_id(*latest);
+            from.id = Some(*latest);
+        }
         let format = self.start.format(&file.log);
         // Fields of the path are those of the log.
         let name = if is_compressed(&file.path) { &file.log } else { &file.path }.to_string_lossy().into_owned();

@@ -19,7 +19,7 @@ pub struct SourcePosition {
     pub name: String,
     /// Bytes read from a file, or readings produced by a generator.
     pub offset: u64,
-    /// The number of records before this position.
+    /// The number of records that the fetches of a polled table have had.
     pub records: u64,
     /// The event time of the last record in nanoseconds, which records without a timestamp inherit.
     pub time: i64,

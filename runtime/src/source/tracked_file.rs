@@ -6,6 +6,8 @@ use crate::reader::unpack::UnpackedFile;
 use crate::reader::{FileMarks, FileProgress};
 use rarog_connectors::file_input::{Packing, PathMatcher};
 use rarog_connectors::text::{ByteBlock, NextBlock};
+use rarog_dataflow::batch::RecordCause;
+use rarog_dataflow::state::snapshot::hash_bytes;
 use std::fs::{self, File};
 use std::io;
 use std::os::unix::fs::MetadataExt;
@@ -117,6 +119,12 @@ impl TrackedFile {
             recent: Vec::new(),
             rotated: None,
         })
+    }
+
+    /// Returns its [id](FileProgress::id), given that of the previous file of its log. A truncated file is a new one.
+    pub fn successor_id(&self, previous: u64) -> u64 {
+        let log = hash_bytes(self.log.as_os_str().as_encoded_bytes());
+        RecordCause::of([log, self.id.1, self.created.unwrap_or_default().cast_unsigned(), previous]).short(0)
     }
 
     pub fn is_archived(&self) -> bool {

@@ -7,8 +7,8 @@ use crate::support::settings;
 use rarog_connectors::connector::{PlannedSource, Route};
 use rarog_connectors::poll::{PollSetup, Polling};
 use rarog_connectors::request::RequestSetup;
+use rarog_plan::identity::table_definition;
 use rarog_plan::plan::{NodeId, Op, Plan, Subscription};
-use rarog_plan::stable_id::table_definition;
 use std::sync::Arc;
 use std::time::Duration;
 

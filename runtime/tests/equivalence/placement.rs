@@ -154,7 +154,6 @@ impl Placement {
                 notice: Some(Arc::new(notify.clone())),
                 is_paused,
                 member,
-                wants_members: simulation.case.is_distributed(),
                 // Every other case evicts all keys after each chunk.
                 spill: (simulation.case.seed % 2 == 1).then(|| SpillPool::new(0, folder())),
                 clock: clock.clone(),

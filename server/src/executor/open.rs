@@ -258,7 +258,6 @@ fn start(
         notice: Some(supervisor.notice_hook()),
         is_paused: order.is_paused,
         member,
-        wants_members: order.parallelism.is_distributed(),
         retention: shared.retention.clone(),
         // With `state = "memory"`, it moves with all state in memory.
         spill: if order.is_in_memory { None } else { shared.settings.spill.clone() },

@@ -260,7 +260,7 @@ fn prepare(
     if !force {
         check_fit(&fit)?;
     }
-    let StateFit { kept, new, dropped } = fit;
+    let StateFit { kept, new, dropped, .. } = fit;
     Ok((
         prepared.state,
         RestoreOutcome { restored: false, operators: RestoredOperators { kept, new, dropped }, warnings },
@@ -287,7 +287,7 @@ async fn blocking<T: Send + 'static>(work: impl FnOnce() -> Result<T, String> + 
 
 /// Rejects a checkpoint from a different pipeline, which would discard all of this one's state.
 fn check_fit(fit: &StateFit) -> Result<(), String> {
-    let StateFit { kept, new, dropped } = fit;
+    let StateFit { kept, new, dropped, .. } = fit;
     if !kept.is_empty() || (new.is_empty() && dropped.is_empty()) {
         return Ok(());
     }

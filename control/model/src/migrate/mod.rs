@@ -18,6 +18,7 @@ pub use commands::{LogConverter, command_from_v5, command_to_v5};
 pub use state::{state_from_v5, state_to_v5};
 
 use crate::protocol::{MONITORED, PREVIOUS_PROTOCOL, PROTOCOL};
+use crate::state::PipelineGroup;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -26,6 +27,14 @@ pub const PREVIOUS_RELEASE: &str = "0.5";
 
 /// The command level of its coordinators.
 const PREVIOUS_LEVEL: u8 = 2;
+
+/// Returns whether no worker of this release has run a pipeline yet, so that its state has the earlier identities.
+pub fn has_earlier_state(group: &PipelineGroup, name: &str) -> bool {
+    group
+        .pipelines
+        .iter()
+        .any(|(key, pipeline)| *key.name == *name && pipeline.epoch > 0 && pipeline.protocol < PROTOCOL)
+}
 
 /// Converts the protocol of a worker or a command level. Today's rules do not tell the earlier releases apart.
 fn protocol_from_v5(number: u16) -> u16 {

@@ -5,9 +5,10 @@ use super::reported_problems::held;
 use super::settings::program;
 use axum::http::StatusCode;
 use rarog_api::error::ApiError;
-use rarog_api::state_changes::{self, EditAccount};
+use rarog_api::state_changes::{self, EditAccount, StatefulOperator};
 use rarog_api::types::{DeploymentWarning, DeploymentWarningKind};
 use rarog_lang::plan::Plan;
+use rarog_model::migrate;
 use rarog_model::settings::StateSetting;
 use rarog_model::spec::{GroupSpec, PipelineSpec};
 use rarog_model::state::{ClusterState, PipelineGroup};
@@ -92,7 +93,15 @@ impl ClusterEdit<'_> {
             return EditAccount::of_removal(&old_plan, added.iter().map(|plan| &**plan), held);
         };
         let new_plan = plan(new);
-        let operators = state_changes::of_program(&old_plan, &new_plan);
-        EditAccount::of_change(&old_plan, &new_plan, operators, held)
+        EditAccount::of_change(&old_plan, &new_plan, operators(Some(group), &old.name, &old_plan, &new_plan), held)
+    }
+}
+
+/// Returns what an edit does to the state of a pipeline. `group` is `None` if it is new.
+pub(super) fn operators(group: Option<&PipelineGroup>, name: &str, old: &Plan, new: &Plan) -> Vec<StatefulOperator> {
+    if group.is_some_and(|group| migrate::has_earlier_state(group, name)) {
+        state_changes::of_earlier_state(old, new)
+    } else {
+        state_changes::of_program(old, new)
     }
 }

@@ -2,7 +2,7 @@
 
 use super::groups::deploy;
 use super::reported_problems::held;
-use super::{RestState, ok};
+use super::{RestState, losses, ok};
 use crate::coordinator::limits::check_group;
 use axum::Json;
 use axum::extract::State;
@@ -12,7 +12,7 @@ use rarog_api::error::ApiError;
 use rarog_api::extract::{JsonBody, PathParams, QueryParams};
 use rarog_api::limits::PROGRAM_BYTES;
 use rarog_api::line_marks::for_diff;
-use rarog_api::state_changes::{EditAccount, of_program};
+use rarog_api::state_changes::EditAccount;
 use rarog_api::types::{
     DiagnosticView, EditOptions, ProgramChanges, ProgramEdge, ProgramGraph, ProgramNode, ProgramNodeConfig,
     ProgramText, ProgramUpdate, Validated,
@@ -84,9 +84,10 @@ pub(super) async fn changes(
     let old = before.as_ref().and_then(|before| rest.compiler.compile(&before.source, &state.connectors).ok());
     let old = old.map(|old| old.plan.clone()).unwrap_or_default();
     let old_source = before.as_ref().map_or("", |before| &before.source);
-    let operators = of_program(&old, &new.plan);
+    let deployed = state.group_named(&request.name).map(|(_, group)| group);
+    let operators = losses::operators(deployed, &name, &old, &new.plan);
     let health = rest.monitor.health();
-    let held = state.group_named(&request.name).and_then(|(_, group)| held(group, &name, &health));
+    let held = deployed.and_then(|group| held(group, &name, &health));
     let EditAccount { operators, impacts } = EditAccount::of_change(&old, &new.plan, operators, held);
     let sources = [old_source, &update.source].map(for_diff);
     let diff = TextDiff::configure().timeout(DIFF_TIMEOUT).diff_lines(&sources[0], &sources[1]);

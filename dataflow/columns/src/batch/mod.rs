@@ -27,7 +27,7 @@ use slice::Slice;
 use std::sync::Arc;
 use whole::Whole;
 
-pub use causes::{CauseList, RecordCause, RecordCauses};
+pub use causes::{CauseList, RecordCause, RecordCauses, RowCause};
 pub use clocks::RecordClocks;
 pub use origin::{Origin, RowTag};
 pub use untimed::{Timing, UntimedRecords};
@@ -143,11 +143,9 @@ pub struct ChunkSender {
     /// An upper bound on the clocks, before this chunk, that determine whether its records are late. [`Chunk::records`]
     /// is sent to other processes only for records that may be late, or for all records if this is `None`.
     pub clock_bound: Option<i64>,
-    /// Set if other processes derive ids for the outputs of its records.
+    /// Set if the ids of outputs derive from its records.
     #[serde(skip)]
     pub causes: Option<Arc<RecordCauses>>,
-    /// Whether its records are numbered within their source, as those of a file are.
-    pub has_positions: bool,
     /// Whether a caller waits for the outputs.
     pub is_injected: bool,
 }

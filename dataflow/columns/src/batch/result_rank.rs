@@ -1,6 +1,6 @@
 //! A deterministic order for results with the same cause and time, independent of the number of peers.
 
-use crate::batch::{Origin, Rows, phase};
+use crate::batch::{Origin, RecordCause, RowCause, Rows, phase};
 use serde::{Deserialize, Serialize};
 
 /// Width of the result number that follows each segment of a path.
@@ -19,6 +19,7 @@ pub struct ResultRank {
     /// Its result number at each level of nesting.
     numbers: NestedNumbers,
     pub origin: Origin,
+    pub cause: RowCause,
 }
 
 /// A rank as checkpoints store it.
@@ -35,13 +36,18 @@ impl From<ResultRank> for StoredRank {
 impl From<StoredRank> for ResultRank {
     #[inline]
     fn from(StoredRank(parts, key, numbers): StoredRank) -> ResultRank {
-        ResultRank { parts, key, numbers, origin: Origin::Implied }
+        ResultRank { parts, key, numbers, ..ResultRank::FIRST }
     }
 }
 
 impl ResultRank {
-    pub const FIRST: ResultRank =
-        ResultRank { parts: [0; 3], key: 0, numbers: NestedNumbers(0), origin: Origin::Implied };
+    pub const FIRST: ResultRank = ResultRank {
+        parts: [0; 3],
+        key: 0,
+        numbers: NestedNumbers(0),
+        origin: Origin::Implied,
+        cause: RowCause::RECORD,
+    };
 
     /// Returns the rank of a result fired by a window, join or sequence, from its first record, that record's number,
     /// and the hash of its key.
@@ -67,23 +73,27 @@ impl ResultRank {
         self
     }
 
+    /// See [`RowCause::branch`].
+    #[inline]
+    pub fn branch(self, number: u64) -> ResultRank {
+        ResultRank { cause: self.cause.branch(number), ..self }
+    }
+
+    pub fn caused_by(self, cause: RecordCause) -> ResultRank {
+        ResultRank { cause: RowCause::own(cause), ..self }
+    }
+
     /// Returns the rank of the firing that a fired result belongs to.
     #[inline]
     pub fn unnumbered(self) -> ResultRank {
         ResultRank { numbers: NestedNumbers::default(), ..self }
     }
 
-    /// Returns a rank that is not before `earlier`, and has the same [`ResultRank::in_firing`].
+    /// Returns a rank that is not before `earlier`, and has the same key and numbers.
     #[inline]
     pub fn not_before(self, earlier: ResultRank) -> ResultRank {
         let [merges, record, number] = earlier.parts;
         if self < earlier { ResultRank { parts: [merges, record, number.saturating_add(1)], ..self } } else { self }
-    }
-
-    /// Returns a value that distinguishes the results of one window firing, and is the same in every run.
-    #[inline]
-    pub fn in_firing(&self) -> u64 {
-        self.key.saturating_add(self.numbers.sum())
     }
 
     /// Returns a value that distinguishes windows that fire at the same time.
@@ -118,10 +128,6 @@ impl NestedNumbers {
             Some(shift) => self.0 |= code << shift,
             None => self.0 = self.0.saturating_add(number),
         }
-    }
-
-    fn sum(self) -> u64 {
-        self.codes().map(|(_, number)| number).sum()
     }
 
     /// Bits and value of each number.
@@ -165,7 +171,7 @@ pub fn number_ties(pos: &[u64], time: &[i64], rank: &mut [ResultRank]) {
 /// ordered like other fired results, by their windows.
 pub fn corrected(rows: &Rows, row: usize, number: u64) -> Option<ResultRank> {
     let pos = rows.pos[row];
-    (!is_fired(pos)).then(|| ResultRank::of(rows, row).numbered(pos, number))
+    (!is_fired(pos)).then(|| ResultRank::of(rows, row).numbered(pos, number).branch(number))
 }
 
 #[cfg(test)]
@@ -184,7 +190,7 @@ mod tests {
         assert!(ranks.is_sorted_by(|one, next| one < next), "{ranks:x?}");
         for (pair, rank) in pairs.iter().zip(ranks) {
             assert!(of(&pair[..1]) < rank);
-            assert_eq!(rank.in_firing(), pair.iter().sum::<u64>());
+            assert!(rank.numbers.codes().map(|(_, number)| number).eq(*pair));
         }
     }
 

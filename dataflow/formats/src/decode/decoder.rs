@@ -166,6 +166,14 @@ pub struct DecodedMessages {
     pub messages: Vec<u32>,
 }
 
+impl DecodedMessages {
+    /// Returns the chunk of a text. `line` has the line of each message.
+    fn of_lines(mut self, line: impl Fn(u32) -> u32) -> DecodedChunk {
+        self.chunk.notes.lines = Some(self.messages.into_iter().map(line).collect());
+        self.chunk
+    }
+}
+
 impl Decoder {
     /// Creates a decoder for the inputs of a plan.
     pub fn new(plan: &Plan) -> Decoder {
@@ -247,7 +255,7 @@ impl Decoder {
             let raw = part.unwrap_or_else(|| bytes[span.0..span.1].to_vec());
             InvalidRecord { span, ..refused }.into_dead(seq, &raw, None)
         };
-        self.split_and_decode(chunk, &messages, times, dead).chunk
+        self.split_and_decode(chunk, &messages, times, dead).of_lines(|line| line)
     }
 
     /// Decodes `.evt` lines from a file that replaces all sources; see [`Decoder::evt_of`].
@@ -440,7 +448,7 @@ impl Decoder {
             let whole = payload(refused.index);
             InvalidRecord { span, ..refused }.into_dead(seq, raw.as_deref().unwrap_or(whole), None)
         };
-        self.split_and_decode(chunk, &messages.collect::<Vec<_>>(), times, dead).chunk
+        self.split_and_decode(chunk, &messages.collect::<Vec<_>>(), times, dead).of_lines(|line| line)
     }
 
     pub(super) fn csv_rows(&self, syntax: &TextSyntax) -> Option<CsvRows> {
@@ -633,6 +641,13 @@ impl Decoder {
         } else {
             self.objects(chunk, reading, &text, offset, times, |refused| dead(of_json(refused), None))
         };
+        let decoded = decoded.map(|mut decoded| {
+            // Comments and the like have no line in the translation.
+            let is_dead = |index: u32| decoded.dead.binary_search_by_key(&index.into(), |dead| dead.index).is_ok();
+            decoded.notes.lines =
+                Some(lines.iter().map(|line| line.index as u32).filter(|index| !is_dead(*index)).collect());
+            decoded
+        });
         let mut decoded = decoded.unwrap_or_else(|chunk| {
             let file = |line: usize| Some(&*sources.get(lines[line].index)?.file);
             let texts = text.split_terminator('\n').map(str::as_bytes);
@@ -641,7 +656,7 @@ impl Decoder {
             self.split_and_decode(*chunk, &messages.collect::<Vec<_>>(), times, |refused, part| {
                 dead(of_json(refused), part)
             })
-            .chunk
+            .of_lines(|line| lines[line as usize].index as u32)
         });
         decoded.dead.extend(refused.into_iter().map(|refused| dead(refused, None)));
         decoded.dead.sort_by_key(|dead| dead.index);

@@ -39,6 +39,7 @@ mod ranking;
 mod reading;
 mod recipe;
 mod record_key;
+mod record_lines;
 mod recorded;
 mod repeated_hour;
 mod row_builder;
@@ -71,6 +72,7 @@ pub use rarog_columns::json::marked::unmarked;
 pub use rarog_columns::json::token::JSON_DEPTH;
 pub use reading::{TopicReading, TopicReadings};
 pub use record_key::RecordKey;
+pub use record_lines::RecordLines;
 pub use recorded::{RecordedMessage, TranslatedRecord};
 #[cfg(all(feature = "avro", feature = "protobuf"))]
 pub use text_chunk::{

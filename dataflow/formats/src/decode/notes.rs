@@ -16,6 +16,8 @@ pub struct DecodeNotes {
     pub skipped: Vec<u32>,
     /// Whether the last record is a command for an alarm, which says nothing about the time of its source.
     pub ends_with_command: bool,
+    /// The line of each record of a text, unless each line has one record at most.
+    pub lines: Option<Vec<u32>>,
     /// Messages for the source to publish.
     pub replies: Vec<Reply>,
 }

@@ -53,6 +53,8 @@ pub struct RecordSource {
 pub struct SourceFile {
     /// Its path, or empty if the source is a single file.
     pub name: Arc<str>,
+    /// Tells it from the other files of its source, also from earlier ones with its path. It is 0 for a single file.
+    pub id: u64,
     pub syntax: TextSyntax,
     /// The event type that the file was given, as by `--input TYPE=FILE`.
     pub event: Option<Arc<str>>,
@@ -61,7 +63,7 @@ pub struct SourceFile {
 impl SourceFile {
     /// Describes the only file of a source, given one of its chunks.
     pub fn unnamed(part: &TextChunk) -> Arc<SourceFile> {
-        Arc::new(SourceFile { name: "".into(), syntax: part.syntax.clone(), event: None })
+        Arc::new(SourceFile { name: "".into(), id: 0, syntax: part.syntax.clone(), event: None })
     }
 
     pub fn path(&self) -> Option<&Arc<str>> {

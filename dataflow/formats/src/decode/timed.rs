@@ -109,9 +109,15 @@ impl TimedRecords {
                 text.push(*time, source.clone(), self.bytes(record));
                 continue;
             };
-            let SourceFile { name, event, .. } = &*source.file;
-            let of_lines =
-                || Arc::new(SourceFile { name: name.clone(), syntax: TextSyntax::JsonLines, event: event.clone() });
+            let SourceFile { name, id, event, .. } = &*source.file;
+            let of_lines = || {
+                Arc::new(SourceFile {
+                    name: name.clone(),
+                    id: *id,
+                    syntax: TextSyntax::JsonLines,
+                    event: event.clone(),
+                })
+            };
             let file = files.entry(Arc::as_ptr(&source.file)).or_insert_with(of_lines).clone();
             let json = batch.json_line((source.position - batch.first_row) as usize);
             text.push(*time, RecordSource { file, ..*source }, json.as_bytes());

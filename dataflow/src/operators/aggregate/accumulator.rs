@@ -229,7 +229,7 @@ impl Accumulators {
                     all[slot].restore(key);
                 }
             }
-            // Up to 0.3.0, values of different kinds were ranked in another order.
+            // The order of a ranking is not part of its format.
             (Accumulators::Values(AccumulatorKind::Ranking { largest, k }, all), SavedAccumulator::Values(values)) => {
                 all[slot].clear();
                 for pair in values.into_owned() {

@@ -357,7 +357,7 @@ impl Operator for Alarms {
         }
         self.times.gaps.clone_from(&from.clock.gaps);
         let layout = context.input_layout(0);
-        let alignment = ColumnAlignment::new(&columns, layout);
+        let alignment = ColumnAlignment::new(&columns, layout, from);
         let w = if from.clock.watermark == FOREVER { last_event } else { from.clock.watermark };
         from.each_entry(|bytes| {
             let (key, mut saved): (SavedKey, AlarmSlot) = snapshot::take(bytes)?;

@@ -17,6 +17,7 @@ use crate::operators::window::rows::WindowRecord;
 use crate::state::arrival::Arrival;
 use crate::state::key::KeyColumns;
 use crate::state::time::{FOREVER, NEVER};
+use rarog_columns::key_hash::hash_bytes;
 use rarog_plan::plan::{Alarm, Expr};
 use rarog_plan::value::Value;
 use std::cmp::Reverse;
@@ -336,6 +337,7 @@ impl AlarmTurn<'_> {
         key.emitted = (event.at.time, number + 1);
         let pos = (index as u64) << phase::BITS | phase::FIRED;
         let mut rank = key.began.rank(hash).numbered(pos, number.into());
+        rank = rank.branch(number.into()).branch(hash_bytes(event.change.name().as_bytes()));
         rank.origin = Origin::of_record(event.at.is_muted);
         let point = TracePoint { chunk: self.chunk.seq, node: self.context.node };
         let traced = self.context.tracer().map(|_| event.traced(point, self.keys.table.key(slot), hash, key).into());

@@ -139,6 +139,7 @@ impl InputFilter {
         NewRecords {
             hashes: self.classes.iter().map(hash).collect(),
             began: (0..rows.len()).map(|row| Arrival::of(chunk.seq, rows, row)).collect(),
+            causes: context.short_causes(chunk, self.input, rows),
             time: rows.time.to_vec(),
             columns,
         }

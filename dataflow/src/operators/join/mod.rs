@@ -11,7 +11,7 @@
 //! results depend only on per-record clocks, never on chunk boundaries.
 
 mod capacity;
-mod cells;
+pub(crate) mod cells;
 mod chains;
 mod formulas;
 mod input_filter;
@@ -47,6 +47,8 @@ use std::sync::Arc;
 pub struct Join {
     layout: JoinLayout,
     window: i64,
+    /// The window before an edit, until records have expired by the new one. Expired records have no tombstones.
+    earlier_window: Option<i64>,
     /// For each input, whether it is an outer side that emits unmatched records.
     is_outer: Vec<bool>,
     arrival_order: Arc<ArrivalOrder>,
@@ -81,6 +83,7 @@ impl Join {
             |input: usize| InputFilter::new(input, &join.conditions, &layout.inputs[input], kept[input], context);
         Join {
             window: join.window,
+            earlier_window: None,
             arrival_order: context.arrival_order(),
             filters: (0..inputs).map(filter).collect(),
             waiting: ReorderBuffer::new(&layout.inputs),
@@ -219,6 +222,7 @@ impl Join {
     fn expire(&mut self, chunk: &Chunk, progress: &Progress, context: &OperatorContext) -> Vec<Rows> {
         let w = progress.last();
         self.watermark = w;
+        self.earlier_window = None;
         let mut parts = Vec::new();
         for input in 0..self.sides.len() {
             let side = &mut self.sides[input];

@@ -18,6 +18,8 @@ pub struct NewRecords {
     pub began: Vec<Arrival>,
     /// For each class that the input has a value in, the hash of it.
     pub hashes: Vec<Vec<u64>>,
+    /// Their [short](crate::batch::RecordCause::short) causes. Those that are missing at the end are 0.
+    pub causes: Vec<u64>,
 }
 
 /// Records that are kept, by row number.
@@ -31,9 +33,16 @@ pub struct StoredRecords {
     pub began: Vec<Arrival>,
     /// As in [`NewRecords`].
     pub hashes: Vec<Vec<u64>>,
+    /// As in [`NewRecords`].
+    pub causes: Vec<u64>,
 }
 
-heap_size!(StoredRecords { cells, time, began, hashes });
+heap_size!(StoredRecords { cells, time, began, hashes, causes });
+
+fn causes_of<'c>(causes: &'c [u64], rows: &'c [u32]) -> impl Iterator<Item = u64> + 'c {
+    let rows = if causes.is_empty() { &[] } else { rows };
+    rows.iter().map(|row| causes.get(*row as usize).copied().unwrap_or(0))
+}
 
 impl StoredRecords {
     pub fn new(cells: usize, classes: usize) -> StoredRecords {
@@ -49,10 +58,19 @@ impl StoredRecords {
         self.time.len()
     }
 
+    /// Returns a number that identifies a record in every run.
+    pub fn cause(&self, row: usize) -> u64 {
+        self.began[row].cause_or_own(self.causes.get(row).copied().unwrap_or(0))
+    }
+
     /// Appends rows of a batch.
     pub fn append(&mut self, new_records: &NewRecords, rows: &[u32]) {
         for (cells, column) in self.cells.iter_mut().zip(&new_records.columns) {
             cells.append(column, rows);
+        }
+        if !new_records.causes.is_empty() {
+            self.causes.resize(self.time.len(), 0);
+            self.causes.extend(causes_of(&new_records.causes, rows));
         }
         self.time.extend(rows.iter().map(|&row| new_records.time[row as usize]));
         self.began.extend(rows.iter().map(|&row| new_records.began[row as usize]));
@@ -68,6 +86,7 @@ impl StoredRecords {
             time: rows.iter().map(|&row| self.time[row as usize]).collect(),
             began: rows.iter().map(|&row| self.began[row as usize]).collect(),
             hashes: self.hashes.iter().map(|all| rows.iter().map(|&row| all[row as usize]).collect()).collect(),
+            causes: causes_of(&self.causes, rows).collect(),
         }
     }
 
@@ -83,6 +102,7 @@ impl StoredRecords {
         for cells in &mut self.cells {
             cells.retain(rows);
         }
+        self.causes = causes_of(&self.causes, rows).collect();
         retain(&mut self.time, rows);
         retain(&mut self.began, rows);
         for hashes in &mut self.hashes {
@@ -95,6 +115,8 @@ impl StoredRecords {
         for cells in &mut self.cells {
             cells.trim(count);
         }
+        let with_cause = count.min(self.causes.len());
+        trim(&mut self.causes, with_cause);
         trim(&mut self.time, count);
         trim(&mut self.began, count);
         for hashes in &mut self.hashes {

@@ -7,7 +7,7 @@ use super::records::StoredRecords;
 use super::side::JoinSide;
 use crate::batch::result_rank::{ResultRank, number_ties};
 use crate::batch::whole::Whole;
-use crate::batch::{Chunk, EventTypes, Origin, Rows};
+use crate::batch::{Chunk, EventTypes, Origin, RecordCause, Rows};
 use crate::interface::OperatorContext;
 use crate::kernel::RowRecord;
 use crate::observe::trace::{RowId, TracePoint, Tracer};
@@ -121,9 +121,14 @@ impl JoinResults {
         chunk: &Chunk,
         context: &OperatorContext,
     ) -> Option<Rows> {
-        let Hidden { pos, time, rank } = hidden;
+        let Hidden { pos, time, mut rank } = hidden;
         if time.is_empty() {
             return None;
+        }
+        if context.has_ids() {
+            for (index, rank) in rank.iter_mut().enumerate() {
+                *rank = rank.caused_by(cause(rows, index, sides));
+            }
         }
         let whole = self.whole(rows, sides, time.len());
         let table = self.items.table(sides, rows, pos, time);
@@ -170,6 +175,19 @@ impl JoinResults {
         }
         map
     }
+}
+
+/// Returns the cause of a result: its record of each input that has one.
+fn cause(rows: &[Vec<u32>], index: usize, sides: &[JoinSide]) -> RecordCause {
+    let mut all = RecordCause(0);
+    for (input, (rows, side)) in (0..).zip(rows.iter().zip(sides)) {
+        if let Some(&row) = rows.get(index) {
+            let [high, low] = all.halves();
+            let time = side.records.time[row as usize].cast_unsigned();
+            all = RecordCause::of([high, low, input, side.records.cause(row as usize), time]);
+        }
+    }
+    all
 }
 
 /// Finds a stored record in the trace of its input.

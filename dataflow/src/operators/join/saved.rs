@@ -19,6 +19,7 @@ use crate::state::heap_size::HeapSize;
 use crate::state::key::KeySet;
 use crate::state::snapshot::{self, BINS, SnapshotError, SnapshotReader, SnapshotWriter};
 use crate::state::spill::KeyFacts;
+use rarog_plan::identity::StateEdit;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
@@ -38,10 +39,10 @@ enum SavedSource {
 /// Records of one input and bin. In an entry, the sequence numbers of stored records follow it.
 #[derive(Serialize, Deserialize)]
 pub struct SavedRecords {
-    input: u32,
+    pub input: u32,
     pub records: StoredRecords,
     /// For an outer side, whether each record has matched.
-    matched: Vec<bool>,
+    pub matched: Vec<bool>,
     /// For buffered records, their sort keys.
     pub places: Option<Vec<WaitingRecord>>,
 }
@@ -130,6 +131,13 @@ impl Join {
         SavedRecords { input, records, matched: Vec::new(), places: Some(places) }
     }
 
+    /// Returns the test whether the records with some time have expired, and were reported if they had no match.
+    fn has_left(&self) -> impl Fn(i64) -> bool + use<> {
+        let window = self.earlier_window.unwrap_or(self.window);
+        let watermark = self.watermark;
+        move |time| is_expired(time.saturating_add(window), watermark)
+    }
+
     fn hash_of(&self, place: &WaitingRecord) -> u64 {
         let input = place.input as usize;
         self.layout.inputs[input].key_hash(self.waiting.records(input), place.row as usize)
@@ -152,7 +160,7 @@ impl Join {
         from: &SnapshotReader<'_>,
         context: &OperatorContext,
     ) -> Result<(), SnapshotError> {
-        let saved: Vec<Vec<SavedSource>> = from.common()?;
+        let (saved, earlier_window): (Vec<Vec<SavedSource>>, Option<i64>) = from.common()?;
         let w = from.clock.watermark;
         self.watermark = w;
         if saved.len() != self.sides.len() {
@@ -164,7 +172,11 @@ impl Join {
         }
         let mut held: Vec<Vec<HeldRecords>> = self.sides.iter().map(|_| Vec::new()).collect();
         let mut waiting = Vec::new();
-        let current = self.sources(context);
+        let current = self.sources(context).into_iter().enumerate();
+        let stored =
+            |(input, sources): (usize, Vec<_>)| sources.into_iter().map(|of| stored_as(of, input, from)).collect();
+        let current: Vec<Vec<Option<SavedSource>>> = current.map(stored).collect();
+        self.earlier_window = earlier_window.or(from.edit().and_then(StateEdit::earlier_expiry));
         from.each(|(mut part, numbers): (SavedRecords, Vec<u64>)| {
             let input = part.input as usize;
             let join_input = self.layout.inputs.get(input).ok_or(SnapshotError::Damaged)?;
@@ -185,7 +197,7 @@ impl Join {
         buffer.restore(waiting, from.resume_point());
         self.waiting.extend(buffer);
         for (input, parts) in held.into_iter().enumerate() {
-            self.restore_side(input, parts, w)?;
+            self.restore_side(input, parts)?;
             self.sides[input].resume_from(from.resume_point());
         }
         Ok(())
@@ -193,7 +205,7 @@ impl Join {
 
     /// Restores the stored records of all bins in time order. Records with the same key share a bin and keep their
     /// order.
-    fn restore_side(&mut self, input: usize, parts: Vec<HeldRecords>, w: i64) -> Result<(), SnapshotError> {
+    fn restore_side(&mut self, input: usize, parts: Vec<HeldRecords>) -> Result<(), SnapshotError> {
         let join_input = &self.layout.inputs[input];
         let is_kept = self.is_outer[input];
         let mut all = StoredRecords::new(join_input.sources.len(), join_input.classes.len());
@@ -210,7 +222,7 @@ impl Join {
         }
         // Without saved flags, no record is known to have matched.
         matched.resize(all.len(), false);
-        let is_held = |row: &u32| !is_expired(all.time[*row as usize].saturating_add(self.window), w);
+        let is_held = |row: &u32| !self.has_left()(all.time[*row as usize]);
         let mut order: Vec<u32> = (0..all.len() as u32).filter(is_held).collect();
         // This tuple identifies a record.
         let place = |row: u32| {
@@ -244,8 +256,7 @@ impl KeyedState for Join {
     fn key_hashes(&self) -> Vec<u64> {
         let mut hashes: Vec<u64> = self.waiting.places().map(|place| self.hash_of(&place)).collect();
         for (side, join_input) in self.sides.iter().zip(&self.layout.inputs) {
-            let is_held =
-                |row: &usize| !is_expired(side.records.time[*row].saturating_add(self.window), self.watermark);
+            let is_held = |row: &usize| !self.has_left()(side.records.time[*row]);
             let rows = (side.front..side.records.len()).filter(is_held);
             hashes.extend(rows.map(|row| join_input.key_hash(&side.records, row)));
         }
@@ -261,14 +272,14 @@ impl KeyedState for Join {
     }
 
     fn save_common(&self, into: &mut SnapshotWriter, context: &OperatorContext) {
-        into.common(&self.sources(context));
+        into.common(&(self.sources(context), self.earlier_window));
     }
 
     fn save_keys(&mut self, keys: &KeySet, into: &mut SavedKeys, _: &OperatorContext) {
         for (input, (side, join_input)) in self.sides.iter().zip(&self.layout.inputs).enumerate() {
             let end = |row: u32| side.records.time[row as usize].saturating_add(self.window);
             let mut held = side.rows_of(keys, join_input);
-            held.retain(|(_, row)| !is_expired(end(*row), self.watermark));
+            held.retain(|(_, row)| !self.has_left()(side.records.time[*row as usize]));
             for of_key in held.chunk_by(|one, other| one.0 == other.0) {
                 let rows: Vec<u32> = of_key.iter().map(|(_, row)| *row).collect();
                 // Only the expiry of an unmatched record has a result. Otherwise the key is loaded once, to be removed.
@@ -288,9 +299,10 @@ impl KeyedState for Join {
     }
 
     fn remove_keys(&mut self, keys: &KeySet) {
+        let has_left = self.has_left();
         let inputs = &self.layout.inputs;
         for (side, join_input) in self.sides.iter_mut().zip(inputs) {
-            side.remove_keys(keys, join_input, |time| is_expired(time.saturating_add(self.window), self.watermark));
+            side.remove_keys(keys, join_input, &has_left);
         }
         self.waiting.retain(|place, records| {
             !keys.contains(inputs[place.input as usize].key_hash(records, place.row as usize))
@@ -298,11 +310,17 @@ impl KeyedState for Join {
     }
 }
 
+/// Returns the cell of a snapshot that has the values of a current one.
+fn stored_as(source: SavedSource, input: usize, from: &SnapshotReader<'_>) -> Option<SavedSource> {
+    let SavedSource::Column(name, is_hidden) = source else { return Some(source) };
+    Some(SavedSource::Column(from.stored_name(input, &name)?.into(), is_hidden))
+}
+
 /// Reorders saved cells to match the current plan. Fields that were not saved are null.
 fn realign(
     records: &mut StoredRecords,
     saved: &[SavedSource],
-    current: &[SavedSource],
+    current: &[Option<SavedSource>],
     join_input: &JoinInput,
 ) -> Result<(), SnapshotError> {
     let rows = records.len();
@@ -316,15 +334,14 @@ fn realign(
     if records.hashes.len() != join_input.classes.len() {
         return Err(SnapshotError::Incompatible("it was written for different join conditions".into()));
     }
-    if saved == current {
+    if saved.iter().map(Some).eq(current.iter().map(Option::as_ref)) {
         return Ok(());
     }
-    let mut cells: Vec<Option<Cells>> = std::mem::take(&mut records.cells).into_iter().map(Some).collect();
-    let place = |source: &SavedSource| saved.iter().position(|other| other == source);
-    let mut take = |source: &SavedSource| {
-        let missing = || if *source == SavedSource::Time { Cells::times(&records.time) } else { Cells::Null(rows) };
-        place(source).and_then(|place| cells[place].take()).unwrap_or_else(missing)
+    let cells = |source: &Option<SavedSource>| match saved.iter().position(|other| Some(other) == source.as_ref()) {
+        Some(place) => records.cells[place].clone(),
+        None if *source == Some(SavedSource::Time) => Cells::times(&records.time),
+        None => Cells::Null(rows),
     };
-    records.cells = current.iter().map(&mut take).collect();
+    records.cells = current.iter().map(cells).collect();
     Ok(())
 }

@@ -625,7 +625,7 @@ pub trait SpillingMethods: SpillingOperator {
         })?;
         let unreadable = |error: ReadError| SnapshotError::Unreadable(error.to_string());
         self.with_cold(|cold, operator| {
-            let is_edited = is_edited || from.accumulators().is_some() || from.is_converted() || !cold.can_spill;
+            let is_edited = is_edited || from.changes_entries() || !cold.can_spill;
             let mut count = 0;
             let mut restored_bytes = 0;
             let mut admit = |cold: &mut ColdKeys, operator: &mut Self, bytes: &mut &[u8]| {
@@ -667,7 +667,7 @@ pub trait SpillingMethods: SpillingOperator {
             }
             from.each_entry(|bytes| admit(cold, operator, bytes))?;
             if !cold.is_stored() {
-                operator.table().resume_from(from.resume_point().filter(|_| from.accumulators().is_none()));
+                operator.table().resume_from(from.resume_point());
             }
             Ok(())
         })

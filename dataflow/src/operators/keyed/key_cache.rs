@@ -259,8 +259,7 @@ impl KeyCache {
 
     /// Returns whether the entries and deadlines of a part are those that this operator would write.
     pub fn can_adopt(&self, part: &SpilledPart, from: &SnapshotReader<'_>) -> bool {
-        let is_unchanged = from.accumulators().is_none() && !from.is_converted();
-        is_unchanged && part.hashed.as_ref().is_some_and(|hashed| hashed.fingerprint == self.fingerprint)
+        !from.changes_entries() && part.hashed.as_ref().is_some_and(|hashed| hashed.fingerprint == self.fingerprint)
     }
 
     /// Continues with the keys that a part of a snapshot has in these bins, without reading them.

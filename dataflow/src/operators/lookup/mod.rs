@@ -8,7 +8,7 @@ mod misses;
 mod row_search;
 
 use super::extended::extended;
-use super::watermark::waiting_records::WaitingRecords;
+use super::watermark::waiting_records::{Admission, WaitingRecords};
 use super::window::rows::{ColumnAlignment, WindowColumns, held_columns};
 use crate::batch::result_rank::{ResultRank, is_fired};
 use crate::batch::{Chunk, Origin, Rows, phase};
@@ -135,7 +135,9 @@ impl Lookup {
         let numbers = (context.shared.layout.processes > 1).then(|| arrival_numbers(chunk, rows, context));
         let held = with_arrivals(rows.clone(), chunk, context);
         for row in which.map(|row| row as usize) {
-            self.waiting.hold(&held, row, keys.hashes[row], numbers.as_ref().map(|numbers| numbers[row]), ());
+            let number = numbers.as_ref().map(|numbers| numbers[row]);
+            let cause = context.cause(chunk, rows, row);
+            self.waiting.hold(&held, row, Admission { hash: keys.hashes[row], number, tie: (), cause });
         }
     }
 
@@ -562,7 +564,7 @@ impl Operator for Lookup {
         let (columns, overtaking): (WindowColumns, OvertakingRows) = from.common()?;
         self.overtaking = overtaking;
         let wanted = waiting_columns(context);
-        self.waiting.restore(from, &ColumnAlignment::between(&columns, &wanted), columns == wanted)
+        self.waiting.restore(from, &ColumnAlignment::between(&columns, &wanted, from.edit()), columns == wanted)
     }
 
     fn open(&self) -> u64 {

@@ -90,7 +90,7 @@ impl SearchedRecords {
 }
 
 fn rank(rows: &Rows, row: usize, number: u64) -> ResultRank {
-    ResultRank::of(rows, row).numbered(rows.pos[row], number)
+    ResultRank::of(rows, row).numbered(rows.pos[row], number).branch(number)
 }
 
 impl RowSearch<'_> {

@@ -23,6 +23,7 @@ use crate::state::time::StepBack;
 use lagged::LaggedItems;
 use moved::MovingRecord;
 use rarog_columns::cpu::prefetch_all;
+use rarog_plan::identity::StateEdit;
 use rarog_plan::plan::{self, ColumnSource};
 use rarog_plan::value::Value;
 use serde::Serialize;
@@ -268,7 +269,13 @@ impl SpillingOperator for Remember {
     }
 
     fn admit(&mut self, bytes: &mut &[u8], from: &SnapshotReader<'_>) -> Result<Option<usize>, SnapshotError> {
-        let (entry, trail) = snapshot::take(bytes)?;
+        let (entry, trail): (SavedExpiringKey<_>, _) = snapshot::take(bytes)?;
+        // Spilled keys are removed some time after they expire, and a longer `.ttl` must not revive them.
+        if let Some(ttl) = from.edit().and_then(StateEdit::earlier_expiry)
+            && i128::from(entry.1) <= from.clock.gaps.latest_start(from.clock.watermark, ttl)
+        {
+            return Ok(None);
+        }
         self.restore_key(entry, trail, from.accumulators()).map(Some)
     }
 

@@ -40,6 +40,13 @@ impl SequenceDetector {
         }
     }
 
+    /// Called after an edit of the time limit, which was `before`. Older events are forgotten, and may have occurred.
+    pub(super) fn extend_absences(&mut self, before: i64, watermark: i64) {
+        if self.absences.is_some() && self.automaton.within > Some(before) && watermark != NEVER {
+            self.history_lost = self.history_lost.max(Some(watermark.saturating_sub(before).saturating_sub(1)));
+        }
+    }
+
     /// Marks the record that a run has just captured, if a match must not end with it.
     pub(super) fn mark_if_too_soon(&mut self, run: u32, slot: usize, incoming: &IncomingRecord) {
         let alternative = incoming.automaton.states[self.store.runs.get(run).state as usize].alternative;

@@ -27,7 +27,7 @@ impl SequenceDetector {
         let runs = &self.store.runs;
         let strict = automaton.is_strict;
         let wanted = |run: u32| strict || automaton.states[runs.get(run).state as usize].wants[port] & mask != 0;
-        if strict || is_small || automaton.by_partition[port] & mask != 0 {
+        if strict || is_small || automaton.by_partition[port] & mask != 0 || !incoming.batch.lacking.is_empty() {
             for run in runs.of_partition(partition).filter(|&run| wanted(run)) {
                 self.touched.push(run);
             }
@@ -86,6 +86,9 @@ impl SequenceDetector {
         }
         if matcher.conditions.is_empty() && matcher.monotone.is_empty() && matcher.recheck.is_none() {
             return true;
+        }
+        if !incoming.batch.lacking.is_empty() {
+            return self.meets_known_conditions(matcher, run, incoming);
         }
         let of_floats = matcher.float_tests.as_ref().zip(run).and_then(|(tests, run)| {
             let chains = self.store.runs.chains(run);
@@ -424,6 +427,7 @@ impl SequenceDetector {
         let run = runs.add(NewRun {
             creation: self.moment,
             began: arrival_of(incoming),
+            cause: incoming.stored_cause(),
             time: incoming.time(),
             state,
             partition,

@@ -299,7 +299,7 @@ impl SequenceDetector {
 }
 
 /// An assignment other than a run's own.
-#[derive(Serialize, Deserialize)]
+#[derive(Clone, Serialize, Deserialize)]
 pub struct SavedAssignment {
     /// The index of the run among the leaders of its partition.
     pub run: u32,

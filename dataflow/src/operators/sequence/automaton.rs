@@ -222,6 +222,8 @@ pub struct Automaton {
     /// Whether matches overlap only because that is the default.
     pub may_overlap_unnoticed: bool,
     pub ends_in_absence: bool,
+    /// Whether several matches can have the same first record, and end together.
+    pub has_rival_matches: bool,
     /// Whether no step has a group, an AND, a wait, a note, a prefix test or a leading absence to attend to.
     pub only_captures: bool,
 }
@@ -258,6 +260,7 @@ impl Automaton {
             skip: sequence.skip,
             ends_other_runs: sequence.skip.is_some(),
             only_captures: false,
+            has_rival_matches: forks || sequence.each,
             may_overlap_unnoticed: sequence.skip.is_none() && !forks && !sequence.each,
             ends_in_absence: sequence
                 .alternatives
@@ -492,6 +495,7 @@ impl Automaton {
         }
         self.ends_other_runs |= opens.iter().any(|of| of.leads);
         let has_optional_start = opens.iter().any(|of| of.step.element != opens[0].step.element);
+        self.has_rival_matches |= has_optional_start;
         let has_loop = sequence.alternatives[index].iter().any(Element::is_kleene)
             || sequence.groups_of(index).any(|(_, group)| group.many);
         self.alternatives.push(Alternative {

@@ -14,7 +14,7 @@ use super::trends::TrendDetector;
 use super::waited::WaitedRecords;
 use super::waits::WaitQueue;
 use super::{aggregate, overlaps, reached};
-use crate::batch::{Chunk, Rows};
+use crate::batch::{Chunk, RecordCause, Rows};
 use crate::clock::Progress;
 use crate::interface::OperatorContext;
 use crate::observe::trace::{RunEnd, TracePoint};
@@ -54,6 +54,12 @@ impl IncomingRecord<'_> {
         reached(self.progress, self.time(), self.own)
     }
 
+    /// Returns its [short](crate::batch::RecordCause::short) cause, or 0.
+    #[inline]
+    pub fn stored_cause(&self) -> u64 {
+        self.batch.causes.get(self.row).copied().unwrap_or(0)
+    }
+
     /// Returns the bits of the matchers whose filter the record passes.
     pub fn mask(&self) -> u64 {
         self.batch.masks[self.row]
@@ -71,13 +77,20 @@ pub struct MatchEnd {
     pub pos: u64,
     /// The arrival position of the record that caused it.
     pub began: Arrival,
+    /// The stored cause of that record. `None` if time has ended the match.
+    pub cause: Option<u64>,
 }
 
 impl MatchEnd {
     /// Returns the end of a match that a record causes.
     #[inline]
     pub fn at(incoming: &IncomingRecord) -> MatchEnd {
-        MatchEnd { time: incoming.time(), pos: incoming.pos(), began: arrival_of(incoming) }
+        MatchEnd {
+            time: incoming.time(),
+            pos: incoming.pos(),
+            began: arrival_of(incoming),
+            cause: Some(incoming.stored_cause()),
+        }
     }
 }
 
@@ -108,6 +121,7 @@ pub struct SequenceDetector {
     pub(super) consumed: u64,
     /// The cause of the last match, and its index among the matches with that cause.
     ordinal: (Arrival, u64),
+    pub(super) has_ids: bool,
     /// The matches since the last chunk that end with the same record as an earlier one.
     overlapping: u64,
     /// Once the input has ended, its highest event time.
@@ -170,6 +184,7 @@ impl SequenceDetector {
             event: 0,
             consumed: 0,
             ordinal: (Arrival::default(), 0),
+            has_ids: context.has_ids(),
             overlapping: 0,
             input_end: FOREVER,
             assumed: 0,
@@ -519,7 +534,7 @@ impl SequenceDetector {
             if let Some(group) = drops {
                 self.drop_iteration(run, group);
             }
-            self.complete(run, &MatchEnd { time, pos, began }, context);
+            self.complete(run, &MatchEnd { time, pos, began, cause: None }, context);
         } else {
             self.count_end(run, if reports { RunEnd::Cancelled } else { RunEnd::Expired }, context);
         }
@@ -556,7 +571,8 @@ impl SequenceDetector {
     }
 
     /// Reports what a run has captured, unless a reported match contains it.
-    pub(super) fn report(&mut self, run: u32, &MatchEnd { time, pos, began }: &MatchEnd) {
+    pub(super) fn report(&mut self, run: u32, end: &MatchEnd) {
+        let MatchEnd { time, pos, began, .. } = *end;
         if self.ends_too_soon(run) {
             return;
         }
@@ -571,7 +587,10 @@ impl SequenceDetector {
             return;
         }
         self.ordinal = if self.ordinal.0 == began { (began, self.ordinal.1 + 1) } else { (began, 0) };
-        let rank = began.rank(0).numbered(pos, self.ordinal.1);
+        let mut rank = began.rank(0).numbered(pos, self.ordinal.1);
+        if self.has_ids {
+            rank = rank.caused_by(self.cause_of(run, end));
+        }
         let view = self.store.matched(run, time);
         self.items.push(MatchPosition { pos, time, rank }, &view, &mut self.interpreter);
         self.overlapping += u64::from(self.ordinal.1 > 0 && self.automaton.may_overlap_unnoticed);
@@ -580,6 +599,26 @@ impl SequenceDetector {
             self.trace_match(run);
         }
         self.consume(run);
+    }
+
+    /// Returns the cause of a match: its first record, and the record that has ended it.
+    ///
+    /// Neither the time limit nor the other matches count, so an edit between a crash and its repeat leaves it alone.
+    #[cold]
+    pub(super) fn cause_of(&self, run: u32, end: &MatchEnd) -> RecordCause {
+        let at = self.store.runs.get(run);
+        let last = end.cause.map_or(0, |cause| end.began.cause_or_own(cause));
+        let alternative = self.automaton.states[at.state as usize].alternative as u64;
+        let mut cause = RecordCause::of([at.began.cause_or_own(at.cause), at.start.cast_unsigned(), last, alternative]);
+        // Matches with these records in common differ in those between them.
+        for slot in 0..if self.automaton.has_rival_matches { self.automaton.slots } else { 0 } {
+            let chain = self.store.runs.chains(run)[slot];
+            let [high, low] = cause.halves();
+            let time = self.store.buffer.time(slot, chain.last).unwrap_or_default().cast_unsigned();
+            cause = RecordCause::of([high, low, self.store.buffer.count(slot, chain).into(), time]);
+        }
+        let [high, low] = cause.halves();
+        if self.automaton.forks { RecordCause::of([high, low, self.ordinal.1]) } else { cause }
     }
 
     /// Returns whether a match reported while the run was open contains all its records. If not, records the run as

@@ -24,11 +24,11 @@ use std::cell::{Cell, RefCell};
 #[derive(Debug, Default)]
 pub struct RunTraits {
     /// Columns of the last record of a slot.
-    columns: Vec<(usize, usize)>,
+    pub columns: Vec<(usize, usize)>,
     /// Slots of which the last record itself is read, or its time.
-    records: Vec<usize>,
+    pub records: Vec<usize>,
     /// Whether the time of the last capture is read.
-    last_time: bool,
+    pub last_time: bool,
 }
 
 impl RunTraits {
@@ -84,7 +84,7 @@ impl RunTraits {
 }
 
 /// Returns whether two scalars are equal and have the same representation.
-fn is_same(a: &Value, b: &Value) -> bool {
+pub(super) fn is_same(a: &Value, b: &Value) -> bool {
     match (a, b) {
         (Value::Float(a), Value::Float(b)) => a.to_bits() == b.to_bits(),
         (Value::Array(_) | Value::Map(_), _) => false,

@@ -3,7 +3,7 @@
 //! Invariant: the model learns each outcome one horizon after its forecast, however soon it was known. Otherwise recent data would
 //! have more quick successes than slow failures.
 
-use super::detector::{IncomingRecord, SequenceDetector, arrival_of};
+use super::detector::{IncomingRecord, MatchEnd, SequenceDetector, arrival_of};
 use super::matches::MatchPosition;
 use super::outcome_tree::{Estimate, OutcomeTree, TIMES};
 use crate::interface::OperatorContext;
@@ -190,11 +190,11 @@ impl SequenceDetector {
                 runs,
                 slot,
             ];
-            let position = MatchPosition {
-                pos: incoming.pos(),
-                time,
-                rank: arrival_of(incoming).rank(0).numbered(incoming.pos(), ordinal),
-            };
+            let mut rank = arrival_of(incoming).rank(0).numbered(incoming.pos(), ordinal);
+            if self.has_ids {
+                rank = rank.caused_by(self.cause_of(run, &MatchEnd::at(incoming))).branch(ordinal);
+            }
+            let position = MatchPosition { pos: incoming.pos(), time, rank };
             let view = super::run_view::RunView { results: &results, ..self.store.matched(run, time) };
             self.items.push(position, &view, &mut self.interpreter);
             if self.trace.is_some() {

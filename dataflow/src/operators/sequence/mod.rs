@@ -17,6 +17,7 @@ mod bound;
 mod buffer;
 pub mod cost;
 mod detector;
+mod edited;
 mod followers;
 pub(crate) mod forecast;
 mod index;
@@ -31,6 +32,7 @@ mod prefixes;
 mod record_pool;
 mod record_queue;
 mod reserves;
+mod rewind;
 mod run_view;
 pub(crate) mod runs;
 pub(crate) mod saved;
@@ -56,6 +58,7 @@ pub use absences::without_history;
 pub use automaton::Automaton;
 use detector::{IncomingRecord, SequenceDetector};
 use look_ahead::LookAhead;
+use rarog_plan::identity::StateEdit;
 use rarog_plan::plan::{Op, Sequence as Plan};
 pub use record_queue::port_conditions;
 use record_queue::{EventBatch, RecordQueue};
@@ -184,6 +187,9 @@ impl Operator for Sequence {
         let saved::SavedSequence { columns, history_lost } = from.common()?;
         self.detector.history_lost = history_lost;
         self.watermark = from.clock.watermark;
+        if let Some(before) = from.edit().and_then(StateEdit::earlier_expiry) {
+            self.detector.extend_absences(before, self.watermark);
+        }
         saved::read(&mut self.detector, &mut self.queue, from, self.watermark, &columns, context)
     }
 

@@ -38,6 +38,22 @@ pub struct EventBatch {
     pub probes: Vec<KeyColumns>,
     /// For each row, its order among the rows derived from the same source record.
     pub places: Vec<u32>,
+    /// For each row its [short](crate::batch::RecordCause::short) cause. Empty if outputs have no ids.
+    pub causes: Vec<u64>,
+    /// The columns that were not read when the rows arrived, which was before an edit.
+    pub lacking: Vec<u32>,
+}
+
+/// Records of one port and chunk from a snapshot. The fields are those of an [`EventBatch`].
+pub struct RestoredBatch {
+    pub port: usize,
+    pub seq: u64,
+    pub rows: Rows,
+    /// An edited filter applies only to later records.
+    pub masks: Option<Vec<u64>>,
+    pub places: Vec<u32>,
+    pub causes: Vec<u64>,
+    pub lacking: Vec<u32>,
 }
 
 /// A queue entry. The field order defines the processing order.
@@ -98,7 +114,10 @@ heap_size!(RecordQueue { waiting, kept });
 
 impl HeapSize for EventBatch {
     fn heap_bytes(&self) -> usize {
-        crate::observe::trace::size::of_rows(&self.rows) + self.masks.heap_bytes() + self.keys.hashes.heap_bytes()
+        crate::observe::trace::size::of_rows(&self.rows)
+            + self.masks.heap_bytes()
+            + self.keys.hashes.heap_bytes()
+            + self.causes.heap_bytes()
     }
 }
 
@@ -159,18 +178,18 @@ impl RecordQueue {
             let timely: Vec<u32> = (0..rows.len() as u32).filter(|row| late.binary_search(row).is_err()).collect();
             rows.select(&timely)?
         };
-        let batch = self.evaluate(port, chunk.order(), rows);
+        let masks = self.masks(port, &rows);
+        let causes = context.short_causes(chunk, port, &rows);
+        let batch = EventBatch { causes, ..self.evaluate(port, chunk.order(), rows, masks) };
         for kernel in self.ports[port].filters.iter_mut().flatten() {
             context.limit_hits_of(port, chunk, &batch.rows, &kernel.limit_hits());
         }
         Some(batch)
     }
 
-    /// Evaluates rows that are not late.
-    fn evaluate(&mut self, port: usize, seq: u64, rows: Rows) -> EventBatch {
-        let at = &mut self.ports[port];
+    fn masks(&mut self, port: usize, rows: &Rows) -> Vec<u64> {
         let mut masks = vec![0; rows.len()];
-        for (bit, filter) in at.filters.iter_mut().enumerate() {
+        for (bit, filter) in self.ports[port].filters.iter_mut().enumerate() {
             match filter {
                 None => {
                     for mask in &mut masks {
@@ -178,18 +197,24 @@ impl RecordQueue {
                     }
                 }
                 Some(kernel) => {
-                    for row in kernel.select(&rows) {
+                    for row in kernel.select(rows) {
                         masks[row as usize] |= 1 << bit;
                     }
                 }
             }
         }
+        masks
+    }
+
+    /// Evaluates the keys and probes of rows that are not late.
+    fn evaluate(&mut self, port: usize, seq: u64, rows: Rows, masks: Vec<u64>) -> EventBatch {
+        let at = &mut self.ports[port];
         let strict = self.strict;
         let taken = |row: &u32| strict || masks[*row as usize] != 0;
         let picked: Vec<u32> = (0..rows.len() as u32).filter(taken).collect();
         let keys = at.keys.of_rows(&rows, &picked);
         let probes = at.probes.iter_mut().map(|probe| probe.of_rows(&rows, &picked)).collect();
-        EventBatch { port, seq, rows, masks, keys, probes, places: Vec::new() }
+        EventBatch { port, seq, rows, masks, keys, probes, places: Vec::new(), causes: Vec::new(), lacking: Vec::new() }
     }
 
     /// Returns the time of the earliest buffered record.
@@ -224,8 +249,10 @@ impl RecordQueue {
 
     /// Restores buffered records, and returns them. `written` is a lower bound on the incremental snapshot that wrote them.
     /// Call [`RecordQueue::sort`] after the last ones.
-    pub fn restore(&mut self, port: usize, seq: u64, rows: Rows, places: Vec<u32>, written: Option<u64>) -> EventBatch {
-        let batch = EventBatch { places, ..self.evaluate(port, seq, rows) };
+    pub fn restore(&mut self, restored: RestoredBatch, written: Option<u64>) -> EventBatch {
+        let RestoredBatch { port, seq, rows, masks, places, causes, lacking } = restored;
+        let masks = masks.unwrap_or_else(|| self.masks(port, &rows));
+        let batch = EventBatch { places, causes, lacking, ..self.evaluate(port, seq, rows, masks) };
         // Limit hits were already reported when the records arrived.
         for kernel in self.ports[port].filters.iter_mut().flatten() {
             kernel.limit_hits();
@@ -398,6 +425,8 @@ impl EventBatch {
             keys: self.keys.take(rows),
             probes: self.probes.iter().map(|probe| probe.take(rows)).collect(),
             places: rows.iter().map(|&row| self.places[row as usize]).collect(),
+            causes: rows.iter().filter_map(|&row| self.causes.get(row as usize).copied()).collect(),
+            lacking: self.lacking.clone(),
         }
     }
 }

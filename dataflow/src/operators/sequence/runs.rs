@@ -29,6 +29,8 @@ pub struct Run {
     pub creation: u64,
     /// The arrival position of its first record.
     pub began: Arrival,
+    /// The [short](crate::batch::RecordCause::short) cause of that record, or 0.
+    pub cause: u64,
     /// Time of its first record.
     pub start: i64,
     /// Time of its last captured record, or the end of its last absence with `.during` if that is later.
@@ -328,7 +330,7 @@ impl Runs {
 
     /// Adds the newest run of its partition. Its slots are empty.
     pub fn add(&mut self, new: NewRun) -> u32 {
-        let NewRun { creation, began, time, state, partition, key } = new;
+        let NewRun { creation, began, cause, time, state, partition, key } = new;
         let id = match self.free.pop() {
             Some(id) => {
                 self.chains[id as usize * self.slots..][..self.slots].fill(CaptureChain::EMPTY);
@@ -344,6 +346,7 @@ impl Runs {
         // Update in place, because runs are created very often.
         let run = &mut self.runs[id as usize];
         (run.creation, run.began, run.start, run.last) = (creation, began, time, time);
+        run.cause = cause;
         (run.filled, run.state, run.partition, run.key) = (0, state, partition, key);
         (run.previous, run.next, run.followers) = (previous, NONE, (NONE, NONE));
         match previous {
@@ -407,8 +410,8 @@ impl Runs {
     /// Forks a run. The copy shares its captures and becomes the newest run of the partition.
     pub fn copy(&mut self, run: u32, creation: u64, buffer: &mut CaptureBuffer) -> u32 {
         let of = self.runs[run as usize].clone();
-        let Run { began, start: time, state, partition, key, .. } = of;
-        let copy = self.add(NewRun { creation, began, time, state, partition, key });
+        let Run { began, cause, start: time, state, partition, key, .. } = of;
+        let copy = self.add(NewRun { creation, began, cause, time, state, partition, key });
         (self.runs[copy as usize].last, self.runs[copy as usize].filled) = (of.last, of.filled);
         for slot in 0..self.slots {
             let chain = self.chains[run as usize * self.slots + slot];
@@ -488,6 +491,8 @@ pub struct NewRun {
     pub creation: u64,
     /// The arrival position of its first record.
     pub began: Arrival,
+    /// See [`Run::cause`].
+    pub cause: u64,
     pub time: i64,
     /// First state.
     pub state: u32,

@@ -9,11 +9,12 @@ use super::assignments::{self, SavedAssignment};
 use super::automaton::Automaton;
 use super::buffer::{CaptureBuffer, CaptureChain, NONE};
 use super::detector::SequenceDetector;
+use super::edited::EditedSequence;
 use super::forecast::ForecastModel;
 use super::matches::ReportedMatch;
 use super::overlaps::{self, RestoredOverlaps, SavedOverlaps};
 use super::record_pool::CapturedRecord;
-use super::record_queue::{EventBatch, RecordQueue};
+use super::record_queue::{EventBatch, RecordQueue, RestoredBatch};
 use super::runs::{NewRun, ReportedMatches, Runs};
 use super::trends::KeyTrends;
 use super::waited::WaitedRecords;
@@ -74,10 +75,11 @@ pub struct SavedPartition {
     pub reserves: Vec<(u32, Vec<u64>)>,
 }
 
-#[derive(Serialize, Deserialize)]
+#[derive(Clone, Serialize, Deserialize)]
 pub struct SavedRun {
     pub creation: u64,
     pub began: Arrival,
+    pub cause: u64,
     pub start: i64,
     pub last: i64,
     pub filled: u64,
@@ -92,6 +94,7 @@ pub struct SavedRun {
 pub struct SavedFollower {
     pub creation: u64,
     pub began: Arrival,
+    pub cause: u64,
     pub start: i64,
     /// The state in which it began to follow.
     pub state: u32,
@@ -106,7 +109,7 @@ pub enum FollowerCaptures {
     Behind(u32),
 }
 
-#[derive(Serialize, Deserialize)]
+#[derive(Clone, Serialize, Deserialize)]
 pub struct SavedCapture {
     pub event: u64,
     pub time: i64,
@@ -163,6 +166,12 @@ pub struct SavedRecord {
     pub values: Vec<Value>,
     pub whole: Option<Value>,
     pub released: Option<Released>,
+    /// See [`EventBatch::causes`].
+    pub cause: u64,
+    /// See [`EventBatch::masks`]. With `None`, the filters are evaluated again.
+    pub mask: Option<u64>,
+    /// See [`EventBatch::lacking`].
+    pub lacking: Vec<u32>,
 }
 
 fn names(columns: &[ColumnDef]) -> ColumnNames {
@@ -183,17 +192,23 @@ pub fn columns(context: &OperatorContext) -> SavedColumns {
 }
 
 /// Maps each current column to its index in the snapshot.
-fn column_mapping(then: &[ColumnNames], now: &[ColumnNames]) -> Vec<Vec<Option<usize>>> {
-    let place = |then: &ColumnNames, name: &Arc<str>| then.iter().position(|known| known == name);
+/// `first` is the [part](rarog_plan::identity::MovedField::part) of the first list.
+fn column_mapping(
+    then: &[ColumnNames],
+    now: &[ColumnNames],
+    first: usize,
+    from: &SnapshotReader<'_>,
+) -> Vec<SavedSlot> {
     let empty = ColumnNames::new();
     let of = |(index, now): (usize, &ColumnNames)| {
         let then = then.get(index).unwrap_or(&empty);
-        now.iter().map(|name| place(then, name)).collect()
+        let place = |name: &str| then.iter().position(|known| **known == *name);
+        now.iter().map(|name| place(from.stored_name(first + index, name)?)).collect()
     };
     now.iter().enumerate().map(of).collect()
 }
 
-fn value(values: &[Value], place: Option<usize>) -> Value {
+pub(super) fn value(values: &[Value], place: Option<usize>) -> Value {
     place.and_then(|place| values.get(place).cloned()).unwrap_or_default()
 }
 
@@ -289,6 +304,7 @@ fn saved_followers(runs: &Runs, writer: &CaptureWriter, leader: u32) -> Vec<Save
         SavedFollower {
             creation: at.creation,
             began: at.began,
+            cause: at.cause,
             start: at.start,
             state: at.state,
             captured: captured.collect(),
@@ -303,6 +319,7 @@ fn saved_run(runs: &Runs, writer: &CaptureWriter, run: u32) -> SavedRun {
     SavedRun {
         creation: at.creation,
         began: at.began,
+        cause: at.cause,
         start: at.start,
         last: at.last,
         filled: at.filled,
@@ -326,6 +343,9 @@ pub fn saved_record(batch: &EventBatch, row: usize, waited: &WaitedRecords) -> S
         values: rows.columns.iter().map(|column| column.get(row)).collect(),
         whole: rows.whole.as_ref().map(|whole| whole.get(row)),
         released: rows.released.as_ref().map(|released| released[row]),
+        cause: batch.causes.get(row).copied().unwrap_or(0),
+        mask: Some(batch.masks[row]),
+        lacking: batch.lacking.clone(),
     }
 }
 
@@ -385,14 +405,23 @@ pub fn read(
 ) -> Result<(), SnapshotError> {
     let now = columns(context);
     let since = from.resume_point().filter(|_| *then == now);
-    let ports = column_mapping(&then.0, &now.0);
-    let slots = column_mapping(&then.1, &now.1);
+    let ports = column_mapping(&then.0, &now.0, 0, from);
+    let slots = column_mapping(&then.1, &now.1, now.0.len(), from);
+    let automaton = detector.automaton.clone();
+    let edited = from.edit().map(|edit| EditedSequence::new(&automaton, edit, &slots, w, context));
     let was_empty = detector.store.runs.allocated() == 0;
     let mut waiting: BTreeMap<(usize, u64), Vec<SavedRecord>> = BTreeMap::new();
     let mut wait = |record: SavedRecord| waiting.entry((record.port as usize, record.seq)).or_default().push(record);
     from.each(|saved: SavedEntry| {
         match saved {
-            SavedEntry::Partition(partition) => add_partition(detector, partition, &slots)?,
+            SavedEntry::Partition(mut partition) => {
+                if let Some(edited) = &edited {
+                    partition = edited.adapt(partition)?;
+                }
+                if !partition.runs.is_empty() {
+                    add_partition(detector, partition, &slots)?;
+                }
+            }
             SavedEntry::Waiting(record) => wait(record),
             SavedEntry::Batch(records) => {
                 for record in records.into_iter().filter(|record| record.time > w) {
@@ -433,8 +462,18 @@ pub fn read(
     }
     for ((port, seq), records) in waiting {
         let columns = ports.get(port).ok_or(SnapshotError::Damaged)?;
-        let places = records.iter().map(|record| record.place).collect();
-        let batch = queue.restore(port, seq, rows(records, columns), places, since);
+        let was_stored =
+            |place: &Option<usize>| place.is_some_and(|place| !records[0].lacking.contains(&(place as u32)));
+        let restored = RestoredBatch {
+            port,
+            seq,
+            masks: records.iter().map(|record| record.mask).collect(),
+            places: records.iter().map(|record| record.place).collect(),
+            causes: records.iter().map(|record| record.cause).collect(),
+            lacking: (0..).zip(columns).filter(|(_, place)| !was_stored(place)).map(|(column, _)| column).collect(),
+            rows: rows(records, columns),
+        };
+        let batch = queue.restore(restored, since);
         detector.waited.add(&batch, &detector.automaton);
     }
     queue.sort();
@@ -470,8 +509,9 @@ fn add_run(
     saved: SavedRun,
     slots: &[SavedSlot],
 ) -> Result<u32, SnapshotError> {
-    let SavedRun { creation, began, start, last, filled, state, key, captured } = saved;
-    let run = new_run(detector, NewRun { creation, began, time: start, state, partition, key: key.map(Box::new) })?;
+    let SavedRun { creation, began, cause, start, last, filled, state, key, captured } = saved;
+    let run =
+        new_run(detector, NewRun { creation, began, cause, time: start, state, partition, key: key.map(Box::new) })?;
     let at = detector.store.runs.get_mut(run);
     (at.last, at.filled) = (last, filled);
     for (slot, (records, columns)) in captured.into_iter().zip(slots).enumerate() {
@@ -488,9 +528,9 @@ fn add_follower(
     saved: SavedFollower,
     slots: &[SavedSlot],
 ) -> Result<u32, SnapshotError> {
-    let SavedFollower { creation, began, start, state, captured } = saved;
+    let SavedFollower { creation, began, cause, start, state, captured } = saved;
     let partition = detector.store.runs.get(leader).partition;
-    let run = new_run(detector, NewRun { creation, began, time: start, state, partition, key: None })?;
+    let run = new_run(detector, NewRun { creation, began, cause, time: start, state, partition, key: None })?;
     for (slot, (captured, columns)) in captured.into_iter().zip(slots).enumerate() {
         match captured {
             FollowerCaptures::Own(records) => add_captures(detector, run, slot, records, columns),

@@ -86,7 +86,12 @@ impl SequenceDetector {
             self.end_with_followers(run, RunEnd::Cancelled, context);
         } else {
             let pos = reached(progress, time.saturating_add(1), 0);
-            self.pass_absence(run, wait, |run| MatchEnd { time, pos, began: run.began.at_deadline() }, context);
+            self.pass_absence(
+                run,
+                wait,
+                |run| MatchEnd { time, pos, began: run.began.at_deadline(), cause: None },
+                context,
+            );
         }
         self.free_unused(partition);
     }

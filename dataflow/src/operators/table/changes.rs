@@ -15,6 +15,8 @@ use crate::state::snapshot::{SnapshotError, SnapshotReader, SnapshotWriter};
 use crate::table::RowChange;
 use crate::table::packed::{Packed, compare_cells};
 use crate::table::row_format::{RowFormat, key_column};
+use rarog_columns::batch::RecordCause;
+use rarog_columns::key_hash::hash_bytes;
 use rarog_plan::plan::{Changes, ColumnSource, NodeId, Op, Plan, Table};
 use rarog_plan::value::Value;
 use std::collections::BTreeMap;
@@ -152,13 +154,28 @@ impl TableChanges {
         let whole =
             whole.map(|fields| Whole::Values(Arc::new((0..changes.len()).map(|row| record(row, fields)).collect())));
         let of_causes = changes.chunk_by(|a, b| a.pos == b.pos).flat_map(|of_cause| of_cause.iter().zip(0..));
-        let rank = of_causes.map(|(change, number)| ResultRank::default().numbered(change.pos, number)).collect();
+        let rank = |(change, number): (&RowChange, u64)| {
+            let rank = ResultRank::default().numbered(change.pos, number);
+            if context.has_ids() { identified(rank, change, number) } else { rank }
+        };
+        let rank = of_causes.map(rank).collect();
         let (pos, time) = changes.iter().map(|change| (change.pos, change.time)).unzip();
         Some(Rows {
             whole,
             rank: Some(Arc::new(rank)),
             ..Rows::new(pos, time, EventTypes::One(context.stream()), columns)
         })
+    }
+}
+
+/// A change is known by its rows too, because a table that is fetched again may differ.
+fn identified(rank: ResultRank, change: &RowChange, number: u64) -> ResultRank {
+    let [before, after] = [&change.before, &change.after].map(|row| row.as_deref().map_or(0, hash_bytes));
+    let key = hash_bytes(&change.key);
+    if phase::of(change.pos) == phase::DIRECT {
+        rank.branch(number).branch(RecordCause::of([key, before, after]).short(0))
+    } else {
+        rank.caused_by(RecordCause::of([key, before, after, change.time.cast_unsigned()]))
     }
 }
 

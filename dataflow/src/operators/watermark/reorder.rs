@@ -1,6 +1,6 @@
 //! Sorts records by event time: each waits until the watermark reaches its time, and one behind the watermark is late.
 
-use super::waiting_records::{RecordPlace, WaitingRecords};
+use super::waiting_records::{Admission, RecordPlace, WaitingRecords};
 use crate::batch::{Chunk, RowTag, Rows, phase};
 use crate::clock::Progress;
 use crate::interface::{KeyEvaluator, Operator, OperatorContext};
@@ -42,7 +42,12 @@ impl Reorder {
             let RowTag { number, origin } = rows.tag(row);
             let number = if self.is_keyed { number.into() } else { earlier };
             let place = RecordPlace { order: index << 32 | number, origin };
-            self.waiting.hold(rows, row, keys.hashes[row], Some(chunk.order()), place);
+            let cause = context.cause(chunk, rows, row);
+            self.waiting.hold(
+                rows,
+                row,
+                Admission { hash: keys.hashes[row], number: Some(chunk.order()), tie: place, cause },
+            );
         }
     }
 }
@@ -60,7 +65,7 @@ impl Operator for Reorder {
     fn restore(&mut self, from: &SnapshotReader<'_>, context: &OperatorContext) -> Result<(), SnapshotError> {
         let columns: WindowColumns = from.common()?;
         let layout = context.input_layout(0);
-        self.waiting.restore(from, &ColumnAlignment::new(&columns, layout), columns == held_columns(layout))
+        self.waiting.restore(from, &ColumnAlignment::new(&columns, layout, from), columns == held_columns(layout))
     }
 
     fn footprint(&mut self) -> StateFootprint {

@@ -1,7 +1,7 @@
 //! Records that are held until the watermark passes them, in order of time.
 
 use crate::batch::result_rank::ResultRank;
-use crate::batch::{Origin, Released, Rows};
+use crate::batch::{Origin, RecordCause, Released, Rows};
 use crate::interface::OperatorContext;
 use crate::operators::window::rows::{ColumnAlignment, WindowRecord};
 use crate::order::slice::Cut;
@@ -55,6 +55,7 @@ struct UnansweredRecord<T> {
     record: WindowRecord,
     released: Option<Released>,
     tie: T,
+    cause: Option<RecordCause>,
 }
 
 impl<T: TieBreaker> UnansweredRecord<T> {
@@ -63,6 +64,16 @@ impl<T: TieBreaker> UnansweredRecord<T> {
         let check = number ^ self.tie.order().wrapping_mul(0x9E37_79B9_7F4A_7C15);
         EntryId { hash, check }.within(time.into())
     }
+}
+
+/// What is stored with a row.
+pub struct Admission<T> {
+    /// That of its key.
+    pub hash: u64,
+    /// With `None`, it gets the next one.
+    pub number: Option<u64>,
+    pub tie: T,
+    pub cause: Option<RecordCause>,
 }
 
 #[derive(Default)]
@@ -89,10 +100,9 @@ impl<T: TieBreaker> WaitingRecords<T> {
         self.order.peek().map(|Reverse((time, ..))| *time)
     }
 
-    /// Holds a row whose key has this hash. Its number is the next one, unless one is given.
-    pub fn hold(&mut self, rows: &Rows, row: usize, hash: u64, number: Option<u64>, tie: T) {
+    pub fn hold(&mut self, rows: &Rows, row: usize, Admission { hash, number, tie, cause }: Admission<T>) {
         let record = WindowRecord::of(rows, row, (rows.time[row], number.unwrap_or(self.next), hash));
-        self.insert(UnansweredRecord { record, released: rows.released.as_ref().map(|all| all[row]), tie });
+        self.insert(UnansweredRecord { record, released: rows.released.as_ref().map(|all| all[row]), tie, cause });
     }
 
     fn insert(&mut self, waiting: UnansweredRecord<T>) {
@@ -134,6 +144,11 @@ impl<T: TieBreaker> WaitingRecords<T> {
             self.changed.remove(|| waiting.id());
             positions.push(pos);
             rank.origin = waiting.tie.origin();
+            if context.has_ids() {
+                // It may have waited since before the outputs had ids.
+                let arrival = || RecordCause::of([time.cast_unsigned(), number, tie, waiting.record.rank.2]);
+                rank = rank.caused_by(waiting.cause.unwrap_or_else(arrival));
+            }
             ranks.push(rank);
             released.push(waiting.released);
             records.push(waiting.record);
@@ -162,8 +177,8 @@ impl<T: TieBreaker> WaitingRecords<T> {
         columns: &ColumnAlignment,
         is_same: bool,
     ) -> Result<(), SnapshotError> {
-        from.each(|UnansweredRecord { record, released, tie }| {
-            self.insert(UnansweredRecord { record: columns.align(record), released, tie });
+        from.each(|waiting: UnansweredRecord<T>| {
+            self.insert(UnansweredRecord { record: columns.align(waiting.record), ..waiting });
             Ok(())
         })?;
         self.changed.resume_from(from.resume_point().filter(|_| is_same));

@@ -453,8 +453,8 @@ impl Operator for CountWindow {
     fn restore(&mut self, from: &SnapshotReader<'_>, context: &OperatorContext) -> Result<(), SnapshotError> {
         let columns = from.common()?;
         let layout = context.input_layout(0);
-        let is_edited = self.calls.is_none() && columns != held_columns(layout);
-        self.realign = is_edited.then(|| ColumnAlignment::new(&columns, layout));
+        let is_edited = self.calls.is_none() && (columns != held_columns(layout) || from.changes_entries());
+        self.realign = is_edited.then(|| ColumnAlignment::new(&columns, layout, from));
         let restored = self.restore_keys(from, is_edited, context);
         self.realign = None;
         restored

@@ -7,6 +7,8 @@ use crate::column::{Column, from_values};
 use crate::interface::OperatorContext;
 use crate::operators::aggregate::accumulator::Rank;
 use crate::state::heap_size::heap_size;
+use crate::state::snapshot::SnapshotReader;
+use rarog_plan::identity::StateEdit;
 use rarog_plan::plan::{Layout, Op};
 use rarog_plan::value::Value;
 use serde::{Deserialize, Serialize};
@@ -117,12 +119,17 @@ pub fn held_columns(layout: &Layout) -> WindowColumns {
 pub struct ColumnAlignment(Vec<Option<usize>>);
 
 impl ColumnAlignment {
-    pub fn new(saved: &WindowColumns, layout: &Layout) -> ColumnAlignment {
-        ColumnAlignment::between(saved, &held_columns(layout))
+    pub fn new(saved: &WindowColumns, layout: &Layout, from: &SnapshotReader<'_>) -> ColumnAlignment {
+        ColumnAlignment::between(saved, &held_columns(layout), from.edit())
     }
 
-    pub fn between(saved: &WindowColumns, wanted: &WindowColumns) -> ColumnAlignment {
-        ColumnAlignment(wanted.iter().map(|column| saved.iter().position(|other| other == column)).collect())
+    pub fn between(saved: &WindowColumns, wanted: &WindowColumns, edit: Option<&StateEdit>) -> ColumnAlignment {
+        let place = |(name, is_hidden): &(Arc<str>, bool)| {
+            let name = edit.map_or(Some(&**name), |edit| edit.stored_name(0, name))?;
+            let named = saved.iter().enumerate().filter(|(_, column)| *column.0 == *name);
+            named.min_by_key(|(_, column)| column.1 != *is_hidden).map(|(place, _)| place)
+        };
+        ColumnAlignment(wanted.iter().map(place).collect())
     }
 
     /// Converts a saved record to the current layout. Columns that were not saved are null.
@@ -208,7 +215,8 @@ impl<'c> ReleasedRows<'c> {
         } else {
             self.ties = ReleasedTies { place, records: 0, spans_batches: is_large };
         }
-        for held in content {
+        for (index, held) in (0..).zip(content) {
+            let rank = rank.branch(index);
             if is_large {
                 self.limit();
             }

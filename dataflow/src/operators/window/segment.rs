@@ -4,7 +4,7 @@
 
 use super::rows::{ColumnAlignment, ReleasedRows, WindowColumns, WindowRecord, held_columns};
 use crate::batch::result_rank::number_ties;
-use crate::batch::{Chunk, Released, Rows, phase};
+use crate::batch::{Chunk, RecordCause, Released, Rows, phase};
 use crate::clock::Progress;
 use crate::column::Column;
 use crate::interface::{KeyEvaluator, Operator, OperatorContext};
@@ -43,6 +43,8 @@ struct OpenSegment {
     /// The value of `while_same:`.
     value: Value,
     records: Vec<WindowRecord>,
+    /// That of its first record. A key can have several windows with the same bounds.
+    cause: Option<RecordCause>,
 }
 
 #[derive(Default, Serialize, Deserialize)]
@@ -194,6 +196,7 @@ impl SegmentWindow {
         self.table.touch(slot);
         let pos = (index as u64) << phase::BITS | phase::FIRED;
         let rank = segment.began.rank(self.table.hash(slot));
+        let rank = segment.cause.map_or(rank, |cause| rank.caused_by(cause));
         let window = Released::first(segment.first, end);
         if let Some(((calls, groups), results)) = self.aggregate.as_mut().zip(turn.results.as_mut()) {
             results.push(
@@ -243,7 +246,8 @@ impl SegmentWindow {
         let segment = self.segments[slot].open.get_or_insert_with(|| {
             let began = Arrival::of(turn.chunk.seq, rows, row);
             let key = input.keys.like(row, self.table.key(slot));
-            OpenSegment { first: time, last: time, began, key, value, records: Vec::new() }
+            let cause = turn.context.cause(turn.chunk, rows, row);
+            OpenSegment { first: time, last: time, began, key, value, records: Vec::new(), cause }
         });
         if is_session && time < segment.first {
             (segment.first, segment.key) = (time, input.keys.like(row, &segment.key));
@@ -322,7 +326,7 @@ impl Operator for SegmentWindow {
 
     fn restore(&mut self, from: &SnapshotReader<'_>, context: &OperatorContext) -> Result<(), SnapshotError> {
         let columns: WindowColumns = from.common()?;
-        let realign = ColumnAlignment::new(&columns, context.input_layout(0));
+        let realign = ColumnAlignment::new(&columns, context.input_layout(0), from);
         from.each(|(key, mut segments, states): (SavedKey, KeySegments, Option<Vec<SavedAccumulator<'_>>>)| {
             if let Some(OpenSegment { records, .. }) = &mut segments.open {
                 *records = std::mem::take(records).into_iter().map(|held| realign.align(held)).collect();

@@ -311,6 +311,18 @@ impl SessionWindow {
         self.ends.has_duplicates = true;
     }
 
+    /// Joins the open sessions of a key that are within a gap that an edit has made longer.
+    fn close_gaps(&mut self, slot: usize) {
+        for index in (1..self.open[slot].len()).rev() {
+            let sessions = &mut self.open[slot];
+            if sessions[index].first.saturating_sub(sessions[index - 1].last) <= self.gap
+                && let Some(later) = sessions.remove(index)
+            {
+                self.join(slot, index - 1, later);
+            }
+        }
+    }
+
     /// Adds the rows of a chunk to their sessions, and closes those that end meanwhile.
     fn add(&mut self, input: &mut SessionInput, closing: &mut ClosingSessions) {
         let context = closing.context;
@@ -528,16 +540,20 @@ impl Operator for SessionWindow {
 
     fn restore(&mut self, from: &SnapshotReader<'_>, context: &OperatorContext) -> Result<(), SnapshotError> {
         let columns: WindowColumns = from.common()?;
-        let realign = ColumnAlignment::new(&columns, context.input_layout(0));
+        let realign = ColumnAlignment::new(&columns, context.input_layout(0), from);
         let forgotten = i128::from(from.clock.watermark) - self.retention();
         let known_expiries = self.expiry_queue.len();
         from.each(|entry: SavedKeySessions<'_>| match entry {
             SavedKeySessions::Open(key, sessions) => {
                 let slot = self.table.restore(key);
                 self.open.resize_with(self.table.slots(), VecDeque::new);
-                sessions
-                    .into_iter()
-                    .try_for_each(|(before, saved)| self.restore_session(slot, before, saved, &realign, from))
+                for (before, saved) in sessions {
+                    self.restore_session(slot, before, saved, &realign, from)?;
+                }
+                if from.edit().is_some() {
+                    self.close_gaps(slot);
+                }
+                Ok(())
             }
             // Skip entries that the watermark has expired.
             SavedKeySessions::Closed(_, end) if i128::from(end) < forgotten => Ok(()),

@@ -169,7 +169,7 @@ impl Operator for TimeRelease {
     fn restore(&mut self, from: &SnapshotReader<'_>, context: &OperatorContext) -> Result<(), SnapshotError> {
         let columns: WindowColumns = from.common()?;
         let w = from.clock.watermark.into();
-        let realign = ColumnAlignment::new(&columns, context.input_layout(0));
+        let realign = ColumnAlignment::new(&columns, context.input_layout(0), from);
         from.each(|(key, mut panes, fired): SavedPanes<Vec<WindowRecord>>| {
             for Pane { state, .. } in &mut panes {
                 *state = std::mem::take(state).into_iter().map(|held| realign.align(held)).collect();

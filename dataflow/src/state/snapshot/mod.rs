@@ -20,7 +20,7 @@ mod state;
 pub use bytes::SnapshotError;
 pub(crate) use bytes::{size, take, write};
 pub use changes::{LaterState, StateChanges, StateView, later_states, newest_states};
-pub use rarog_columns::key_hash::{BINS, bin, hash_check, hash_rows, hash_values, peer};
+pub use rarog_columns::key_hash::{BINS, bin, hash_bytes, hash_check, hash_rows, hash_values, peer};
 pub use requests::{RequestedSnapshot, SnapshotRequests};
 pub use size::EntrySample;
 pub use state::{OperatorState, OperatorStates, StateParts};
@@ -28,6 +28,7 @@ pub use state::{OperatorState, OperatorStates, StateParts};
 use super::EntryId;
 use crate::state::spill::{BinOverflow, HashedKeys, SpilledPart, SpilledState};
 use crate::state::time::RestoredClock;
+use rarog_plan::identity::StateEdit;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use size::SizeEstimate;
@@ -35,7 +36,7 @@ use std::borrow::Cow;
 use std::collections::HashSet;
 
 /// The version of the state that operators write and read. Earlier ones are converted in `migrate`.
-pub const STATE_VERSION: u32 = 4;
+pub const STATE_VERSION: u32 = 5;
 
 /// Takes one entry of an earlier version from the front of the input, and appends it in the current version.
 pub(crate) type EntryConversion<'c> = dyn Fn(&mut &[u8], &mut Vec<u8>) -> Result<(), SnapshotError> + 'c;
@@ -322,7 +323,7 @@ impl<'s> SnapshotReader<'s> {
         OperatorState {
             common: self.common.to_vec(),
             bins: [(0, entries)].into(),
-            accumulators: self.state.accumulators.clone(),
+            edit: self.state.edit.clone(),
             ..OperatorState::default()
         }
     }
@@ -372,12 +373,29 @@ impl<'s> SnapshotReader<'s> {
     /// Returns the number of the oldest snapshot that contributed entries, if the next snapshot may be incremental.
     pub fn resume_point(&self) -> Option<u64> {
         // Entries of two versions must not share a chain.
-        if self.is_converted() { None } else { self.state.since }
+        if self.changes_entries() { None } else { self.state.since }
     }
 
-    /// See [`OperatorState::accumulators`].
+    pub fn edit(&self) -> Option<&'s StateEdit> {
+        self.state.edit.as_ref()
+    }
+
+    /// See [`StateEdit::values`].
     pub fn accumulators(&self) -> Option<&'s [Option<u32>]> {
-        self.state.accumulators.as_deref()
+        self.edit()?.values.as_deref()
+    }
+
+    /// Returns whether an edit or an upgrade makes the operator write other entries. Spilled ones must then be rewritten.
+    pub fn changes_entries(&self) -> bool {
+        self.conversion.is_some() || self.edit().is_some_and(StateEdit::changes_entries)
+    }
+
+    /// See [`StateEdit::stored_name`].
+    pub fn stored_name<'n>(&self, part: usize, name: &'n str) -> Option<&'n str>
+    where
+        's: 'n,
+    {
+        self.edit().map_or(Some(name), |edit| edit.stored_name(part, name))
     }
 
     /// Returns the version in which the state was stored.
@@ -401,11 +419,6 @@ impl<'s> SnapshotReader<'s> {
         's: 'm,
     {
         SnapshotReader { common, spilled, conversion, ..self }
-    }
-
-    /// Returns whether the stored entries differ from those that operators write. Spilled ones must then be rewritten.
-    pub(crate) fn is_converted(&self) -> bool {
-        self.conversion.is_some()
     }
 
     /// Returns stored entries in the current version.

@@ -3,6 +3,7 @@
 use super::bytes::SnapshotError;
 use super::{STATE_VERSION, SnapshotWriter};
 use crate::state::spill::{ReadError, SpilledState};
+use rarog_plan::identity::StateEdit;
 use rarog_plan::plan::NodeId;
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -22,8 +23,8 @@ pub struct OperatorState {
     pub since: Option<u64>,
     /// Whether state is missing that a later snapshot will contain. A partial state cannot be restored.
     pub is_partial: bool,
-    /// Set if an edit has changed the operator's aggregate: for each accumulator, its index in the stored groups.
-    pub accumulators: Option<Vec<Option<u32>>>,
+    /// Set if the operator was edited since it wrote the state.
+    pub edit: Option<StateEdit>,
     /// The keys that are on disk instead of in `bins`.
     pub spilled: SpilledState,
 }

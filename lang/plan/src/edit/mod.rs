@@ -1,7 +1,7 @@
 //! What an edit does to source positions, pending outputs, active alarms and histories. Pure.
 //!
 //! Previews, `--keep-state` and the pipeline that resumes all use this module, so that they agree. Operators are matched
-//! by their [stable ids](crate::stable_id).
+//! by their [identities](crate::identity).
 
 mod endpoint;
 

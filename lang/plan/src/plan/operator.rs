@@ -403,6 +403,36 @@ impl Op {
         OperatorProperties { kind, state, distribution, time, order, event }
     }
 
+    /// Returns the durations that an edit can change for the state that the operator holds, in ns, with their names. The
+    /// one after which state expires comes first.
+    pub fn durations(&self) -> Vec<(&'static str, Option<i64>)> {
+        match self {
+            Op::Sequence(sequence) => {
+                let steps =
+                    sequence.events().flat_map(|step| [("a step's .within", step.within), (".during", step.during)]);
+                std::iter::once((".within", sequence.within)).chain(steps).collect()
+            }
+            Op::Join(join) => vec![(".window", Some(join.window))],
+            Op::Window { window: Window::Session { gap }, .. } => vec![("session:", Some(*gap))],
+            Op::Window { window: Window::LimitedSession { gap, max }, .. } => {
+                vec![("session:", Some(*gap)), ("max:", Some(*max))]
+            }
+            Op::Window { window: Window::WhileSame { max, .. }, .. } => vec![("max:", *max)],
+            Op::Distinct { within, .. } => vec![("within:", *within)],
+            Op::Remember(remember) => vec![(".ttl", remember.ttl)],
+            Op::Table(table) => vec![(".ttl", table.ttl)],
+            Op::Alarm(alarm) => {
+                vec![
+                    (".ttl", alarm.ttl),
+                    ("delay:", Some(alarm.delay)),
+                    ("repeat:", alarm.repeat),
+                    ("silent:", alarm.silent),
+                ]
+            }
+            _ => Vec::new(),
+        }
+    }
+
     /// Returns whether the operator contributes to checkpoints.
     pub fn has_state(&self) -> bool {
         self.properties().state != StateKind::Stateless

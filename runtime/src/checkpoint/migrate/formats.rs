@@ -96,7 +96,7 @@ pub(crate) fn infer_silences(position: &mut LivePosition, written: i64) {
 mod tests {
     use super::*;
     use crate::checkpoint::manifest::{SinkManifest, SourcePosition};
-    use rarog_plan::stable_id::StableId;
+    use rarog_plan::identity::StableId;
     use rarog_testkit::assert_fails;
 
     const SECOND: i64 = 1_000_000_000;

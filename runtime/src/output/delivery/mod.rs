@@ -10,3 +10,4 @@ pub mod output_id;
 pub mod progress;
 pub mod responses;
 pub mod sink_outputs;
+pub(crate) mod writers;

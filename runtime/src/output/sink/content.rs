@@ -69,7 +69,7 @@ impl OutputContent {
         &self,
         rows: &Rows,
         tags: Vec<u64>,
-        mut id: impl FnMut(usize, &[u8]) -> Arc<str>,
+        mut id: impl FnMut(usize) -> Arc<str>,
     ) -> Vec<Result<Output, Box<RefusedOutput>>> {
         let alerts = self.alert.as_ref().map(|text| text.bodies(rows));
         let mut topics = self.topic.as_ref().map(|topic| topic.topics(rows).into_iter());
@@ -93,7 +93,7 @@ impl OutputContent {
             let mut output = Output {
                 topic: self.sending.destination.topic.clone(),
                 payload: Bytes::new(),
-                rarog_id: id(row, &json),
+                rarog_id: id(row),
                 options: self.sending.destination.options,
                 tag,
                 metadata: None,

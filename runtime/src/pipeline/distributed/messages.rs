@@ -179,30 +179,28 @@ struct SentState {
     bins: Vec<(u8, Bytes)>,
     since: Option<u64>,
     is_partial: bool,
-    accumulators: Option<Vec<Option<u32>>>,
+    edit: Option<rarog_plan::identity::StateEdit>,
     spilled: SpilledState,
 }
 
 impl SentStates {
     pub fn of(states: OperatorStates) -> SentStates {
-        let sent = |(node, OperatorState { version, common, bins, since, is_partial, accumulators, spilled }): (
+        let sent = |(node, OperatorState { version, common, bins, since, is_partial, edit, spilled }): (
             NodeId,
             OperatorState,
         )| {
             let bins = bins.into_iter().map(|(bin, bytes)| (bin, bytes.into())).collect();
-            (node, SentState { version, common: common.into(), bins, since, is_partial, accumulators, spilled })
+            (node, SentState { version, common: common.into(), bins, since, is_partial, edit, spilled })
         };
         SentStates(states.into_iter().map(sent).collect())
     }
 
     pub fn into_states(self) -> OperatorStates {
-        let state = |(node, SentState { version, common, bins, since, is_partial, accumulators, spilled }): (
-            NodeId,
-            SentState,
-        )| {
-            let bins = bins.into_iter().map(|(bin, bytes)| (bin, bytes.into())).collect();
-            (node, OperatorState { version, common: common.into(), bins, since, is_partial, accumulators, spilled })
-        };
+        let state =
+            |(node, SentState { version, common, bins, since, is_partial, edit, spilled }): (NodeId, SentState)| {
+                let bins = bins.into_iter().map(|(bin, bytes)| (bin, bytes.into())).collect();
+                (node, OperatorState { version, common: common.into(), bins, since, is_partial, edit, spilled })
+            };
         self.0.into_iter().map(state).collect()
     }
 }

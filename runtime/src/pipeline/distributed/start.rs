@@ -55,7 +55,7 @@ impl PartPlan {
     fn open(
         &self,
         storage: Arc<dyn PartStorage>,
-        plan: &Plan,
+        plan: &Arc<Plan>,
         layout: PeerLayout,
         states: &mut OperatorStates,
     ) -> Result<Option<Arc<PartWriter>>, MemberError> {

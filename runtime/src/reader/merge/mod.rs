@@ -19,6 +19,7 @@ use crate::support::stop::Stop;
 use rarog_connectors::period::Period;
 use rarog_connectors::text::NextBlock;
 use rarog_dataflow::decode::{RecordTimer, SourceFile, TextSyntax, TimedRecords};
+use rarog_dataflow::state::snapshot::hash_bytes;
 use rarog_dataflow::state::time::{FOREVER, NEVER};
 use rarog_dataflow::text::{FileReader, Supply, TextFormat};
 use rarog_plan::plan::Plan;
@@ -61,6 +62,8 @@ pub trait ByteSource {
 pub struct MergedFile<S> {
     pub source: S,
     name: Arc<str>,
+    /// See [`FileProgress::id`].
+    id: Option<u64>,
     /// The event type that it was given.
     event: Option<Arc<str>>,
     reader: FileReader,
@@ -92,7 +95,8 @@ impl<S> MergedFile<S> {
     pub fn progress(&self) -> FileProgress {
         let next = self.records.first().map(|record| (record.source.position, record.source.batch));
         let (offset, batch) = next.unwrap_or((self.reader.position(), self.batch));
-        FileProgress { offset, time: self.time, batch, form: self.reader.form().cloned(), ..FileProgress::default() }
+        let form = self.reader.form().cloned();
+        FileProgress { id: self.id, offset, time: self.time, batch, form, ..FileProgress::default() }
     }
 }
 
@@ -174,6 +178,7 @@ impl<S: ByteSource> FileMerge<S> {
         self.files.push(MergedFile {
             source,
             name,
+            id: from.id,
             event,
             reader,
             file: None,
@@ -254,8 +259,9 @@ impl<S: ByteSource> FileMerge<S> {
             if let TextSyntax::Columns(batch) = &part.syntax {
                 file.row_bytes = batch.text_bytes() / batch.len();
             }
+            let id = file.id.unwrap_or_else(|| hash_bytes(file.name.as_bytes()));
             let of_syntax =
-                |syntax| Arc::new(SourceFile { name: file.name.clone(), syntax, event: file.event.clone() });
+                |syntax| Arc::new(SourceFile { name: file.name.clone(), id, syntax, event: file.event.clone() });
             if is_columnar {
                 file.file = Some(of_syntax(part.syntax.clone()));
             }

@@ -153,7 +153,7 @@ mod tests {
     #[test]
     fn spilled_runs_are_merged_stably() {
         let files = ["a", "b"]
-            .map(|name| Arc::new(SourceFile { name: name.into(), syntax: TextSyntax::JsonLines, event: None }));
+            .map(|name| Arc::new(SourceFile { name: name.into(), id: 0, syntax: TextSyntax::JsonLines, event: None }));
         let record = |n: u64| {
             let source = RecordSource { file: files[n as usize % 2].clone(), position: n, batch: -(n as i64) };
             ((n * 7919 % 101) as i64 - 50, source, n.to_string().into_bytes())

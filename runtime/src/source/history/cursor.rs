@@ -51,7 +51,7 @@ mod tests {
     use std::sync::Arc;
 
     fn records(lines: &[(i64, &str)]) -> TimedRecords {
-        let file = Arc::new(SourceFile { name: "".into(), syntax: TextSyntax::JsonLines, event: None });
+        let file = Arc::new(SourceFile { name: "".into(), id: 0, syntax: TextSyntax::JsonLines, event: None });
         let mut records = TimedRecords::default();
         for (time, line) in lines {
             records.push(*time, RecordSource { file: file.clone(), position: 0, batch: 0 }, line.as_bytes());

@@ -84,7 +84,7 @@ impl PerKey {
         context: &OperatorContext,
     ) -> Result<(), SnapshotError> {
         let (storage, mut times): (ClockStorage, SavedKeyTimes) = from.common()?;
-        let template = OperatorState { accumulators: from.accumulators().map(Vec::from), ..Default::default() };
+        let template = OperatorState { edit: from.edit().cloned(), ..Default::default() };
         let mut restore = KeyRestore { template, times: &mut times, operators: 0, context };
         let (index, peers) = from.peer();
         let own = BinSet::of_peer(index, peers);
@@ -178,7 +178,7 @@ impl PerKey {
 }
 
 struct KeyRestore<'r> {
-    /// Has the edits of the accumulators, and no parts.
+    /// Has the edit, and no parts.
     template: OperatorState,
     times: &'r mut SavedKeyTimes,
     /// The number of operators so far.

@@ -14,7 +14,7 @@ use crate::checkpoint::{
 };
 use rarog_dataflow::clock::ClockMode;
 use rarog_dataflow::manifest::describe_operator;
-use rarog_dataflow::rt::{ReplicaStates, join_watermarks};
+use rarog_dataflow::rt::migrate::{ReplicaStates, join_watermarks};
 use rarog_dataflow::state::snapshot::{OperatorState, OperatorStates};
 use rarog_plan::plan::{Distribution, LookupWait, NodeId, Op, Plan};
 use std::collections::BTreeMap;
@@ -113,7 +113,7 @@ fn merge_operators(
         for ((copy, heirs), taken) in copies.iter_mut().zip(&heirs).zip(&mut taken) {
             if let Some(heir) = heirs.get(node) {
                 let state = std::mem::take(&mut copy.states[heir.from]);
-                taken.insert(*node, OperatorState { accumulators: heir.accumulators.clone(), ..state });
+                taken.insert(*node, OperatorState { edit: heir.edit.clone(), ..state });
             }
         }
     }
@@ -121,7 +121,7 @@ fn merge_operators(
     let first = &mut copies[0];
     for (node, mut state) in aligned.remove(0) {
         for other in aligned.iter_mut().filter_map(|states| states.remove(&node)) {
-            if (other.version, &other.accumulators) != (state.version, &state.accumulators) {
+            if (other.version, &other.edit) != (state.version, &state.edit) {
                 return Err(CheckpointError::MixedVersions { operator: describe_operator(&program.operators[&node]) });
             }
             for (bin, bytes) in other.bins {
@@ -130,8 +130,8 @@ fn merge_operators(
         }
         let heir = &heirs[0][&node];
         let operator = &mut first.manifest.operators[heir.from];
-        // An operator whose watermark was aligned has serialized its state again, with its current accumulators.
-        if state.accumulators.take().is_none() && heir.accumulators.is_some() {
+        // An operator whose watermark was aligned has serialized its state again, as the edited program has it.
+        if state.edit.take().is_none() && heir.edit.is_some() {
             operator.clone_from(&program.operators[&node]);
         }
         operator.version = state.version;

@@ -25,7 +25,7 @@ fn plan(program: &str) -> Arc<Plan> {
 }
 
 /// Builds the checkpoint of a replica with keys in these bins. Other state is the number of the replica.
-fn copy(plan: &Plan, replica: u8, bins: &[u8]) -> Checkpoint {
+fn copy(plan: &Arc<Plan>, replica: u8, bins: &[u8]) -> Checkpoint {
     let program = StatefulProgram::of(plan);
     let mut operators = Vec::new();
     let mut states = Vec::new();

@@ -1,4 +1,4 @@
-//! Merges the keyed state of several replicas so that one replica can resume from all of it.
+//! Merges the state of the keyed replicas of 0.5.0 or earlier, so that one pipeline can resume from all of it.
 //!
 //! Each replica processed different records, so their watermarks differ:
 //!

@@ -2,12 +2,12 @@
 
 use super::function_names;
 use crate::codec::{CodecUse, Measurement};
+use crate::identity::{Definition, StableId};
 use crate::plan::{
     AccumulatorKind, AggregateCall, AggregateFn, BinOp, Body, Builtin, Calendar, Capture, ColumnDef, Expr, JoinKind,
     MatchSkip, MessageForm, MessageFormat, Period, SelectionStrategy, Slot, StepGroup, StepRules, Stmt, TimeNotation,
-    TimeUnit, TrailingRange, UnOp, Window,
+    TimeUnit, TrailingRange, TrendFn, UnOp, Window,
 };
-use crate::stable_id::StableId;
 use crate::topic::{TopicLevel, TopicPattern};
 use crate::value::{Map, Type, Value};
 use std::fmt::Write;
@@ -111,6 +111,35 @@ impl<T: IdPart> IdPart for [T] {
 impl<T: IdPart> IdPart for Vec<T> {
     fn encode(&self, text: &mut String) {
         self[..].encode(text);
+    }
+}
+
+impl<T: IdPart, const N: usize> IdPart for [T; N] {
+    fn encode(&self, text: &mut String) {
+        self[..].encode(text);
+    }
+}
+
+impl IdPart for Definition {
+    fn encode(&self, text: &mut String) {
+        call(text, "Definition", &[&self.0]);
+    }
+}
+
+impl IdPart for TrendFn {
+    fn encode(&self, text: &mut String) {
+        text.push_str(match self {
+            TrendFn::Count => "Count",
+            TrendFn::Log2 => "Log2",
+            TrendFn::Events => "Events",
+            TrendFn::Sum => "Sum",
+            TrendFn::PerTrend => "PerTrend",
+            TrendFn::Mean => "Mean",
+            TrendFn::Min => "Min",
+            TrendFn::Max => "Max",
+            TrendFn::WindowStart => "WindowStart",
+            TrendFn::WindowEnd => "WindowEnd",
+        });
     }
 }
 

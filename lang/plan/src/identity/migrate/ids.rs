@@ -1,50 +1,27 @@
-//! Stable ids, which identify the operators that are unchanged in an edited program.
+//! The ids of 0.5.0 and earlier releases.
 //!
 //! ```text
 //!  id of a node   = hash(what it does, ids of the nodes it reads)
 //!  id of a column = hash(the expression that makes it, ids of the columns that it reads)
 //! ```
-//! An operator is unchanged if it applies the same computation to the same records. Its id therefore does not depend on
-//! formatting, stream names or the rest of the program. Other streams can add columns to an input and so renumber them;
-//! columns are therefore identified by their origin rather than their index, and a projection affects only the identity
-//! of its columns. If two operators are identical, the later one in the source gets a distinguishing mark.
-//!
-//! Invariant: if two ids are equal, the state of one operator is valid for the other. The hash input is written by
-//! `frozen` alone, so no name in the code and no message affects an id.
+//! If two operators are identical, the later one in the source gets a distinguishing mark.
 
-mod fields;
-mod frozen;
-mod lineage;
-
-pub use frozen::table_definition;
-pub use lineage::{Inheritance, Lineage, OperatorIdentity, identities, inherit};
-
-use crate::hash::hash128;
+use super::lineage;
+use crate::identity::StableId;
+use crate::identity::frozen::{IdPart, encoded};
 use crate::plan::{
     Aggregate, Element, Expr, Join, Key, NodeId, Op, Plan, Sequence, SequenceEvent, Subscription, TimeNotation, Window,
 };
 use crate::value::Value;
-use frozen::{IdPart, encoded};
-use serde::{Deserialize, Serialize};
 use std::cell::RefCell;
 use std::collections::{BTreeMap, HashMap};
 
-/// A 128-bit hash that identifies an operator across edits of a program.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct StableId(pub u64, pub u64);
-
-impl std::fmt::Display for StableId {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "{:016x}{:016x}", self.0, self.1)
-    }
-}
-
 /// The id of each node of a plan.
-pub fn stable_ids(plan: &Plan) -> Vec<StableId> {
+pub(super) fn stable_ids(plan: &Plan) -> Vec<StableId> {
     ids(plan, IdForm::Exact)
 }
 
-fn ids(plan: &Plan, form: IdForm) -> Vec<StableId> {
+pub(super) fn ids(plan: &Plan, form: IdForm) -> Vec<StableId> {
     let mut known = IdTable { plan, is_loose: false, form, nodes: Vec::new(), columns: Vec::new() };
     let mut seen: HashMap<StableId, u32> = HashMap::new();
     for node in 0..plan.nodes.len() as NodeId {
@@ -58,7 +35,7 @@ fn ids(plan: &Plan, form: IdForm) -> Vec<StableId> {
         let content = known.content(node);
         let count = seen.entry(content).or_insert(0);
         *count += 1;
-        let id = if *count == 1 { content } else { hash_text(&format!("{content} again {count}")) };
+        let id = if *count == 1 { content } else { StableId::of_text(&format!("{content} again {count}")) };
         known.nodes.push(id);
         let columns = known.columns_of(node);
         known.columns.push(columns);
@@ -66,14 +43,9 @@ fn ids(plan: &Plan, form: IdForm) -> Vec<StableId> {
     known.nodes
 }
 
-fn hash_text(text: &str) -> StableId {
-    let (high, low) = hash128(text.as_bytes());
-    StableId(high, low)
-}
-
 /// What an id leaves out.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum IdForm {
+pub(super) enum IdForm {
     Exact,
     /// The lineages of 0.3.0, which include the items of `.remember` and the fields of sequences.
     Released,
@@ -93,18 +65,18 @@ impl IdForm {
 const IDLE_NS: i64 = 10_000_000_000;
 
 /// The ids of the nodes and columns processed so far.
-struct IdTable<'p> {
-    plan: &'p Plan,
-    /// Whether these are the ids of [lineages](Lineage), which ignore the calls of aggregates.
-    is_loose: bool,
-    form: IdForm,
-    nodes: Vec<StableId>,
+pub(super) struct IdTable<'p> {
+    pub plan: &'p Plan,
+    /// Whether these are the ids of [lineages](super::Lineage), which ignore the calls of aggregates.
+    pub is_loose: bool,
+    pub form: IdForm,
+    pub nodes: Vec<StableId>,
     /// By node, the id of each column of its layout.
-    columns: Vec<Vec<StableId>>,
+    pub columns: Vec<Vec<StableId>>,
 }
 
 /// The hash input under construction. The definitions of called functions are appended at the end.
-struct IdText<'k> {
+pub(super) struct IdText<'k> {
     known: &'k IdTable<'k>,
     inputs: &'k [NodeId],
     text: String,
@@ -115,7 +87,7 @@ struct IdText<'k> {
 impl IdTable<'_> {
     /// Returns the input of a node that does not affect ids. A subscription filter is redundant if all subscriptions to its
     /// event type are the same. Older plans lack such filters.
-    fn ignored_input(&self, node: NodeId) -> Option<NodeId> {
+    pub fn ignored_input(&self, node: NodeId) -> Option<NodeId> {
         let of = &self.plan.nodes[node as usize];
         if self.plan.filters_table_records(of) || self.is_ignored_reorder(node) {
             return of.inputs.first().copied();
@@ -128,17 +100,17 @@ impl IdTable<'_> {
         if only || self.form == IdForm::Relaxed { of.inputs.first().copied() } else { None }
     }
 
-    fn is_ignored_reorder(&self, node: NodeId) -> bool {
+    pub fn is_ignored_reorder(&self, node: NodeId) -> bool {
         !self.form.has_delays() && matches!(self.plan.nodes[node as usize].op, Op::Reorder { .. })
     }
 
-    fn content(&self, node: NodeId) -> StableId {
+    pub fn content(&self, node: NodeId) -> StableId {
         let of = &self.plan.nodes[node as usize];
         if let Op::Table(table) = &of.op {
             // As in a database, a table keeps its rows as long as its name and key are unchanged.
             let key: Vec<_> = table.key.iter().map(|part| (&part.name, &part.ty)).collect();
             let name = &self.plan.streams[of.stream as usize].name;
-            return hash_text(&format!("table {name} {} {}", encoded(&key), table.is_view));
+            return StableId::of_text(&format!("table {name} {} {}", encoded(&key), table.is_view));
         }
         // An alarm keeps its state if its commands change.
         let inputs = if matches!(of.op, Op::Alarm(_)) { of.record_inputs() } else { &of.inputs };
@@ -172,11 +144,11 @@ impl IdTable<'_> {
         content.finish()
     }
 
-    fn begin<'k>(&'k self, inputs: &'k [NodeId]) -> IdText<'k> {
+    pub fn begin<'k>(&'k self, inputs: &'k [NodeId]) -> IdText<'k> {
         IdText { known: self, inputs, text: String::new(), called: RefCell::default() }
     }
 
-    fn columns_of(&self, node: NodeId) -> Vec<StableId> {
+    pub fn columns_of(&self, node: NodeId) -> Vec<StableId> {
         let of = &self.plan.nodes[node as usize];
         let layout = &self.plan.layouts[of.layout as usize];
         let own = |index: usize| {
@@ -190,7 +162,7 @@ impl IdTable<'_> {
                 }
                 None => encoded(&column.name),
             };
-            hash_text(&format!("{} {name} {}", self.nodes[node as usize], encoded(&column.ty)))
+            StableId::of_text(&format!("{} {name} {}", self.nodes[node as usize], encoded(&column.ty)))
         };
         let by_item = |items: &[Expr], keys: Option<(&[Key], &Aggregate)>| -> Vec<StableId> {
             let item = |index: usize| {
@@ -251,18 +223,18 @@ impl IdTable<'_> {
 }
 
 impl IdText<'_> {
-    fn add(&mut self, part: &impl IdPart) {
+    pub fn add(&mut self, part: &impl IdPart) {
         part.encode(&mut self.text);
         self.text.push('\n');
     }
 
     /// Adds an expression over the layout of an input.
-    fn expr(&mut self, expr: &Expr, port: usize) {
+    pub fn expr(&mut self, expr: &Expr, port: usize) {
         let named = self.named(expr, Some(port));
         self.add(&named);
     }
 
-    fn exprs<'e>(&mut self, exprs: impl IntoIterator<Item = &'e Expr>, port: usize) {
+    pub fn exprs<'e>(&mut self, exprs: impl IntoIterator<Item = &'e Expr>, port: usize) {
         for expr in exprs {
             self.expr(expr, port);
         }
@@ -295,7 +267,7 @@ impl IdText<'_> {
         })
     }
 
-    fn finish(mut self) -> StableId {
+    pub fn finish(mut self) -> StableId {
         for node in self.inputs {
             let id = self.known.nodes[*node as usize];
             self.add(&id);
@@ -313,7 +285,7 @@ impl IdText<'_> {
                 self.add(&named);
             }
         }
-        hash_text(&self.text)
+        StableId::of_text(&self.text)
     }
 
     fn key(&mut self, key: &[Key]) {
