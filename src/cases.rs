@@ -7,16 +7,19 @@ use crate::failure::Failure;
 use crate::program;
 use crate::terminal::{Document, Style, print, unified};
 use clap::{CommandFactory, Parser};
+use rarog_dataflow::manifest::{StateFit, StatefulProgram};
 use rarog_engine::cases::case::OPTIONS;
 use rarog_engine::cases::case::{self, Case, CaseOutcome, CaseVerdict};
 use rarog_engine::cases::check_in_parallel;
 use rarog_engine::cases::run::{CaseOutput, run_on};
 use rarog_lang::check::ConnectorOverride;
+use rarog_lang::plan::Plan;
 use rarog_runtime::recording::NO_RECORDED_STATE;
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::path::Path;
+use std::sync::{Arc, OnceLock};
 
 /// Runs the cases. Returns `false` if any failed.
 pub fn test(args: &TestArgs) -> Result<bool, Failure> {
@@ -60,25 +63,28 @@ fn cannot_run(folder: &Path, reason: &str) -> Failure {
 }
 
 fn check(case: &Case, connectors: &ConnectorArgs, bless: bool) -> CaseOutcome {
-    case.check(|input| run(case, &case.program(), input, connectors, &ConstantArgs::default()), bless)
+    case.check(|input| Ok(run(case, &case.program(), input, connectors, &ConstantArgs::default())?.0), bless)
 }
 
-/// Runs a program on the input of a case, with its options.
+/// Runs a program on the input of a case, with its options. Also returns its plan.
 fn run(
     case: &Case,
     program: &Path,
     input: &Path,
     connectors: &ConnectorArgs,
     given: &ConstantArgs,
-) -> Result<CaseOutput, String> {
+) -> Result<(CaseOutput, Arc<Plan>), String> {
     let CaseOptions { files, constants } = options(case.folder(), input)?;
     let constants = constants.values().into_iter().chain(given.values()).collect();
-    run_on(program, input, &lookup(connectors), constants, &|plan, inputs| {
+    let compiled = OnceLock::new();
+    let output = run_on(program, input, &lookup(connectors), constants, &|plan, inputs| {
         let program_folder = inputs.program_folder.take();
         *inputs = files.inputs_of(plan)?;
         inputs.program_folder = program_folder;
+        compiled.get_or_init(|| Arc::new(plan.clone()));
         Ok(())
-    })
+    })?;
+    Ok((output, compiled.into_inner().expect("it has run")))
 }
 
 /// Reads the options of a case. Their paths are relative to its directory.
@@ -143,7 +149,7 @@ impl Document for CasesReport {
     }
 }
 
-/// Runs two versions of a program on the same input. Returns `false` if their outputs differ.
+/// Runs two versions of a program on the same input. Returns `false` if their outputs, states or deadlines differ.
 pub fn replay(args: &ReplayArgs) -> Result<bool, Failure> {
     let case = case::open(&args.case).map_err(Failure::usage)?;
     let input = case.input().ok_or_else(|| {
@@ -152,15 +158,21 @@ pub fn replay(args: &ReplayArgs) -> Result<bool, Failure> {
     let output_of = |program: &Path, given: &ConstantArgs| {
         run(&case, program, &input, &args.connectors, given).map_err(Failure::failed)
     };
-    let before = output_of(&case.program(), &ConstantArgs::default())?;
-    let after = output_of(&args.against, &args.constants)?;
+    let (before, old) = output_of(&case.program(), &ConstantArgs::default())?;
+    let (after, new) = output_of(&args.against, &args.constants)?;
     for note in after.log.lines().filter(|line| line.contains(NO_RECORDED_STATE)) {
         say_line!("rarog replay: {note}");
     }
-    let same = after.outputs.compare(&before.outputs).is_ok() && after.dead == before.dead;
-    let difference = if same { String::new() } else { unified(&before.text(), &after.text()) };
+    let stored = Vec::from_iter(StatefulProgram::of(&old).operators.into_values());
+    let StateFit { dropped: lost_state, changed: changed_durations, .. } = StatefulProgram::of(&new).fit(&stored);
+    let has_same_outputs = after.outputs.compare(&before.outputs).is_ok() && after.dead == before.dead;
+    let same = has_same_outputs && lost_state.is_empty() && changed_durations.is_empty();
+    let difference = if has_same_outputs { String::new() } else { unified(&before.text(), &after.text()) };
     let count = |recorded: &CaseOutput| recorded.outputs.text().lines().count();
-    print(&Comparison { same, before: count(&before), after: count(&after), difference }, args.json);
+    print(
+        &Comparison { same, before: count(&before), after: count(&after), difference, lost_state, changed_durations },
+        args.json,
+    );
     Ok(same)
 }
 
@@ -172,15 +184,23 @@ struct Comparison {
     /// The number of outputs of the `--against` program.
     after: usize,
     difference: String,
+    /// The state that the edit drops.
+    lost_state: Vec<String>,
+    /// The deadlines and other durations that change for what is open.
+    changed_durations: Vec<String>,
 }
 
 impl Document for Comparison {
     const SCHEMA: &'static str = "rarog.replay/1";
 
     fn text(&self, style: Style) -> String {
-        if self.same {
-            return format!("the same {} outputs\n", self.before);
-        }
-        format!("{}{} outputs before, {} now\n", style.diff(&self.difference), self.before, self.after)
+        let mut text = if self.difference.is_empty() {
+            format!("the same {} outputs\n", self.before)
+        } else {
+            format!("{}{} outputs before, {} now\n", style.diff(&self.difference), self.before, self.after)
+        };
+        text.extend(self.lost_state.iter().map(|state| format!("{} {state}\n", style.bad("lost:"))));
+        text.extend(self.changed_durations.iter().map(|change| format!("{} {change}\n", style.warning("changed:"))));
+        text
     }
 }

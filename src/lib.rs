@@ -5,8 +5,10 @@ mod stderr;
 mod args;
 mod cases;
 mod check;
+mod child;
 mod client;
 pub mod cluster;
+mod comparison;
 mod config;
 #[cfg(feature = "demo")]
 mod demo;
@@ -47,6 +49,7 @@ pub fn main() -> ExitCode {
         Command::Explain(args) => check::explain(&args),
         Command::Why(args) => why::main(&args),
         Command::Lsp(_) => exit_code("lsp", lsp::main()),
+        Command::Compare => exit_code("compare", comparison::main()),
         Command::Trial(args) => exit_code("trial", trial::main(&args)),
         Command::Reference => shell::reference(),
         Command::Graph(args) => check::graph(&args),

@@ -4,7 +4,7 @@
 
 use crate::args::{FileInputArgs, InputFormat, TrialArgs};
 use crate::failure::Failure;
-use crate::{exit, stdout};
+use crate::{child, stdout};
 use axum::http::StatusCode;
 use rarog_api::error::ApiError;
 use rarog_api::types::{TrialReport, TrialRequest};
@@ -16,11 +16,9 @@ use rarog_lang::compile::{CompileOptions, compile};
 use rarog_lang::explanation::WhyQuery;
 use rarog_lang::plan::Connector;
 use rarog_server::connector_kinds;
-use rarog_server::executor::memory::resident_bytes;
 use rustix::process::{Resource, Rlimit, setrlimit};
 use serde::{Deserialize, Serialize};
 use std::io::{self, Read, Write};
-use std::process::{Command, Stdio};
 use std::sync::mpsc;
 use std::thread;
 use std::time::Duration;
@@ -28,7 +26,6 @@ use tempfile::NamedTempFile;
 
 const TIMEOUT: Duration = Duration::from_secs(10);
 const MEMORY_MIB: u64 = 1024;
-const MEMORY_CHECK_INTERVAL: Duration = Duration::from_millis(5);
 
 #[derive(Serialize, Deserialize)]
 struct TrialOrder {
@@ -81,14 +78,12 @@ impl TrialRunner for TrialProcess {
 /// Returns the standard output of the child, or `None` if it was killed after the timeout.
 fn run_child(order: &TrialOrder, memory_mib: u64) -> io::Result<Option<Vec<u8>>> {
     let order = serde_json::to_vec(order)?;
-    // This link still works after an upgrade has replaced the file.
-    let binary = if cfg!(target_os = "linux") { "/proc/self/exe".into() } else { std::env::current_exe()? };
-    let mut command = Command::new(binary);
+    let mut command = child::command()?;
     command.args(["trial", "--max-memory", &memory_mib.to_string()]);
     command.env_clear().envs(std::env::var_os("TMPDIR").map(|folder| ("TMPDIR", folder)));
     // By default the allocator reserves 1 GiB at a time, which counts against an inherited limit.
     command.env("MIMALLOC_ARENA_RESERVE", "32MiB");
-    let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null()).spawn()?;
+    let mut child = command.spawn()?;
     let (Some(mut stdin), Some(mut stdout)) = (child.stdin.take(), child.stdout.take()) else {
         return Err(io::ErrorKind::BrokenPipe.into());
     };
@@ -131,22 +126,10 @@ pub fn main(args: &TrialArgs) -> Result<(), Failure> {
         let limit = Some(within_inherited(resource, limit));
         setrlimit(resource, Rlimit { current: limit, maximum: limit }).map_err(|error| failed(error.into()))?;
     }
-    limit_memory(u64::from(args.max_memory) << 20).map_err(failed)?;
+    child::limit_memory(u64::from(args.max_memory) << 20).map_err(failed)?;
     let order = serde_json::from_reader(io::stdin().lock()).map_err(|error| failed(error.into()))?;
     stdout::print(&serde_json::to_string(&report(order)).map_err(|error| failed(error.into()))?);
     Ok(())
-}
-
-/// Ends the process once its resident memory exceeds `bytes`. macOS enforces no resource limit on mapped memory.
-fn limit_memory(bytes: u64) -> io::Result<()> {
-    let watch = move || {
-        while resident_bytes().is_none_or(|resident| resident <= bytes) {
-            thread::sleep(MEMORY_CHECK_INTERVAL);
-        }
-        say_line!("rarog trial: the limit of {} MiB of memory is exceeded", bytes >> 20);
-        std::process::exit(exit::FAILED.into())
-    };
-    thread::Builder::new().name("memory-limit".into()).spawn(watch).map(drop)
 }
 
 fn report(TrialOrder { source, why, connectors, files }: TrialOrder) -> Result<TrialReport, String> {

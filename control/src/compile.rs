@@ -211,6 +211,7 @@ impl ProgramCompiler {
             replicas: pipeline.replicas,
             partition_key: if pipeline.replicas == 1 { spec.partition_key.clone() } else { None },
             group_name: group.spec.name.clone(),
+            revision: pipeline.revision,
             source: spec.source.clone(),
             plan: program.plan.clone(),
             connectors: program.connectors.clone(),

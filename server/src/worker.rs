@@ -20,6 +20,7 @@ use rarog_control::editor::{Editor, TrialRunner};
 use rarog_control::overview::Overview;
 use rarog_control::worker::standalone::Standalone;
 use rarog_control::worker::{ClusterLink, NoCluster, PlacedPipeline, Queues, Transfers, WorkerApi};
+use rarog_control::worker::{ComparisonRunner, Comparisons};
 use rarog_copies::CopyStore;
 use rarog_dataflow::state::spill::{SpillDirectory, SpillPool};
 use rarog_model::ids::{Uuid, WorkerId};
@@ -77,6 +78,7 @@ pub struct WorkerSettings {
     /// See [`ExecutorSettings::why_memory`].
     pub why_memory: Option<u64>,
     pub trials: Arc<dyn TrialRunner>,
+    pub comparisons: Arc<dyn ComparisonRunner>,
 }
 
 /// Runs a worker until `stop` is notified or the worker is superseded.
@@ -142,7 +144,10 @@ async fn serve_until_stopped(settings: &WorkerSettings, stop: &Notify) -> Result
     let pages =
         UiSettings { keys: worker.keys.clone(), origins: worker.origins.clone(), is_secure, ..UiSettings::default() };
     let editor = Editor::routes(connector_kinds::rules(), Box::new(Vec::new), Some(settings.trials.clone()));
-    let served = rarog_ui::beside(worker.routes(handover.and(overview.routes()).and(editor)), pages);
+    let of_executor = executor.clone();
+    let spare_bytes = Box::new(move || of_executor.spare_bytes());
+    let comparisons = Comparisons::routes(settings.comparisons.clone(), spare_bytes, seams.entropy.clone());
+    let served = rarog_ui::beside(worker.routes(handover.and(overview.routes()).and(editor).and(comparisons)), pages);
     let serving = tokio::spawn(serve(listener, served, closed, RESPONSE_GRACE));
     tokio::spawn(overview.run());
     tracing::info!(worker = name, %address, folder = %folder.display(), "the worker is up");

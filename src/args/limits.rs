@@ -4,12 +4,13 @@ use super::durations::duration;
 use clap::Args;
 use rarog_dataflow::limits::{Limits, MAX_AHEAD_NS, MESSAGE_BYTES};
 use rarog_lang::eval::interpreter::{EVAL_STEPS, set_eval_steps};
+use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
 /// An MQTT packet and an HTTP body have at most 16 MiB, including their other parts.
 const MAX_MESSAGE_BYTES: i64 = 15 << 20;
 
-#[derive(Args, Clone, Debug, Default)]
+#[derive(Args, Clone, Debug, Default, Serialize, Deserialize)]
 pub struct LimitArgs {
     /// Memory in MiB for keyed state, shared by all pipelines; other keys go to disk [default: a third of the memory limit]
     #[arg(long, value_name = "MIB", value_parser = clap::value_parser!(u64).range(..1 << 30))]

@@ -1,5 +1,6 @@
 //! Command-line definitions for clap, one type per subcommand. The commands are implemented in other modules.
 
+mod access;
 mod cases;
 mod client;
 mod cluster;
@@ -18,14 +19,17 @@ mod scaling;
 mod shell;
 mod why;
 
+pub use access::WorkerAccess;
 pub use cases::{CaseOptions, ReplayArgs, TestArgs};
 pub use client::*;
 pub use cluster::{CoordinatorArgs, LogFormat, TlsArgs, WorkerArgs};
 pub use config::{ConfigAction, ConfigArgs};
 pub use constants::ConstantArgs;
 pub use environment::{is_secret, variable_of};
+pub use limits::LimitArgs;
 pub use look::LookArgs;
 pub use losses::LossArgs;
+pub use period::PeriodArgs;
 pub use run::{ConnectorArgs, FileInputArgs, InputFormat, OutputFormat, RunArgs, SimulateArgs};
 pub use shell::{CompletionsArgs, ManArgs, OpenapiArgs};
 pub use why::WhyArgs;
@@ -94,6 +98,9 @@ pub enum Command {
     /// Run one trial of the editor
     #[command(hide = true)]
     Trial(TrialArgs),
+    /// Run one comparison of a worker
+    #[command(hide = true)]
+    Compare,
     /// Draw the dataflow graph of a program, or show live operator metrics of a pipeline
     Graph(GraphArgs),
     /// Write a starter program and sample input to the current directory

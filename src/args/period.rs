@@ -26,6 +26,13 @@ pub enum PastTime {
 }
 
 impl PeriodArgs {
+    /// Reads the times of a request.
+    pub fn parse(since: &str, until: Option<&str>) -> Result<PeriodArgs, String> {
+        let time =
+            |text| past_time(text).map_err(|expected| format!("cannot read the time {text}: expected {expected}"));
+        Ok(PeriodArgs { since: Some(time(since)?), until: until.map(time).transpose()? })
+    }
+
     /// `zone` is that of times without one.
     pub fn period(&self, zone: Option<&Arc<str>>) -> Result<Option<Period>, String> {
         let Some(since) = &self.since else { return Ok(None) };
@@ -41,7 +48,7 @@ impl PeriodArgs {
                 Err(problem) => Err(format!("cannot read the time {text}: {}", reader.explain(problem))),
             },
         };
-        let period = Period { since: resolve(since)?, until: self.until.as_ref().map(resolve).transpose()? };
+        let period = Period::new(resolve(since)?, self.until.as_ref().map(resolve).transpose()?, now);
         match period.until {
             Some(until) if until <= period.since => Err("--until must be after --since".into()),
             None if now < period.since => Err("--since is in the future, and there is no --until".into()),

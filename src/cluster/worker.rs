@@ -1,11 +1,11 @@
 //! `rarog worker`: runs a worker process.
 
 use super::{address_space, logging, signals, tls};
-use crate::args::WorkerArgs;
+use crate::args::{WorkerAccess, WorkerArgs};
+use crate::comparison::ComparisonProcess;
 use crate::failure::Failure;
 use crate::files::CONFIG_FILES;
 use crate::trial::TrialProcess;
-use rarog_connectors::access::AccessPolicy;
 use rarog_server::keys::KeySources;
 use rarog_server::worker::{self, StoreTransport, WorkerSettings};
 use std::sync::Arc;
@@ -40,6 +40,13 @@ fn settings(args: &WorkerArgs) -> Result<WorkerSettings, Failure> {
         args.checkpoint_store_key.clone(),
     ];
     let private = private.into_iter().flatten().chain(CONFIG_FILES.get().into_iter().flatten().cloned());
+    let access = WorkerAccess {
+        secrets_dir: args.secrets_dir.clone(),
+        files: args.allow_files.clone(),
+        hosts: args.allow_hosts.clone(),
+        ports: args.allow_listen.clone(),
+        private: private.collect(),
+    };
     Ok(WorkerSettings {
         state_dir: args.state_dir.clone().unwrap_or_else(|| format!("{DEFAULT_DATA}/worker-{name}").into()),
         name,
@@ -67,9 +74,7 @@ fn settings(args: &WorkerArgs) -> Result<WorkerSettings, Failure> {
             identity: tls::identity(&args.checkpoint_store_cert, &args.checkpoint_store_key),
         },
         secrets_dir: args.secrets_dir.clone(),
-        policy: AccessPolicy::new(&args.allow_files, &args.allow_hosts, &args.allow_listen)
-            .map_err(|error| Failure::usage(error.to_string()))?
-            .with_private(private),
+        policy: access.policy().map_err(|error| Failure::usage(error.to_string()))?,
         max_pipelines: args.max_pipelines,
         max_queue_depth: args.max_queue_depth,
         dead_letter_bytes: u64::from(args.max_dead_letters) << 20,
@@ -77,6 +82,7 @@ fn settings(args: &WorkerArgs) -> Result<WorkerSettings, Failure> {
         state_memory: args.limits.state_memory.map(|mib| mib << 20),
         why_memory: args.why_memory.map(|mib| mib << 20),
         trials: Arc::new(TrialProcess::default()),
+        comparisons: Arc::new(ComparisonProcess { access, limits: args.limits.clone() }),
     })
 }
 

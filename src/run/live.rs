@@ -139,8 +139,14 @@ pub fn run_in(
 ) -> Result<(), Failure> {
     let began = Instant::now();
     let several = pipelines.len() > 1;
-    let settings =
-        RunSettings { options, storage, threads, reports_steps: views.steps, is_inspected: views.ui.is_some() };
+    let settings = RunSettings {
+        options,
+        storage,
+        policy: Default::default(),
+        threads,
+        reports_steps: views.steps,
+        is_inspected: views.ui.is_some(),
+    };
     let run = Arc::new(LiveRun::start(pipelines, context, &settings)?);
     let guarded = run
         .pipelines()

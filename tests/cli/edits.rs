@@ -150,7 +150,7 @@ fn keep_state_refuses_a_filter_on_a_field_that_waiting_records_lack() {
     };
     edited("waiting", &program(""), &program(".where(meter == \"m\")"), &["--keep-state"])
         .exits(2)
-        .stderr_has(&["state would be lost", "meter of the records that wait"]);
+        .stderr_has(&["state would be lost", "meter of the records that it holds"]);
 }
 
 #[test]
@@ -195,4 +195,58 @@ fn alarm_keeps_its_record_when_it_becomes_decisive() {
             assert!(raised.contains(&format!(r#""kwh":{kwh},"#)), "{when} {watermark}: {}", finished.stdout);
         }
     }
+}
+
+/// Returns the time and the data of the results that follow the checkpoint.
+fn results_after_edit(before: &str, after: &str, options: &[&str]) -> Vec<String> {
+    let result = |line: &str| {
+        let result: serde_json::Value = serde_json::from_str(line).expect("it is JSON");
+        format!("{} {}", &result["timestamp"].as_str().expect("it has a time")[17..], result["data"])
+    };
+    edited("durations", before, after, options).exits(0).stdout.lines().map(result).collect()
+}
+
+#[test]
+fn new_durations_and_conditions_apply_to_what_is_open() {
+    let absence = "stream S = Use where kwh < 6 as a -> not Use where kwh == 120 .within(10s) .emit(kwh: a.kwh)";
+    let pair = "stream S = Use where kwh < 6 as a -> Use where kwh == 120 as b .within(2s) .emit(kwh: b.kwh)";
+    let join = "stream Low = Use .where(kwh < 6)\nstream High = Use .where(kwh == 120)\n\
+                stream S = join(Low, High) .on(Low.meter == High.meter) .window(2s) .emit(kwh: Low.kwh)";
+    let session = "stream S = Use .where(kwh > 100) .window(session: 1500ms) .aggregate(n: count()) .emit(n)";
+    let ttl = "stream S = Use .where(kwh > 100) .remember(p: prev(kwh) ?? 0) .ttl(1500ms) .emit(p)";
+    for (before, from, to, expected) in [
+        (absence, "10s", "2500ms", &[r#"03.500Z {"kwh":5}"#][..]),
+        (absence, "10s", "500ms", &[r#"01.500Z {"kwh":5}"#]),
+        (absence, "kwh == 120", "kwh == 0", &[r#"11Z {"kwh":5}"#]),
+        (pair, "2s", "5s", &[r#"04Z {"kwh":120}"#]),
+        (pair, "kwh == 120", "kwh == 7", &[r#"03Z {"kwh":7}"#]),
+        (&pair.replace("2s", "5s"), "5s", "2s", &[]),
+        (join, "2s", "3s", &[r#"04Z {"kwh":5}"#]),
+        (&join.replace("2s", "3s"), "3s", "2s", &[]),
+        // What has expired stays so.
+        (&join.replace("2s", "500ms"), "500ms", "3s", &[]),
+        (session, "1500ms", "3s", &[r#"07Z {"n":2}"#]),
+        (ttl, "1500ms", "3s", &[r#"04Z {"p":150}"#]),
+        (&ttl.replace("1500ms", "3s"), "3s", "1s", &[r#"04Z {"p":0}"#]),
+    ] {
+        for options in [&[][..], &["--threads=2", "--state-memory=0"]] {
+            assert_eq!(results_after_edit(before, &before.replace(from, to), options), expected, "{before}: {to}");
+        }
+    }
+}
+
+#[test]
+fn window_keeps_its_values_unless_their_definition_changes() {
+    let scratch = Scratch::new("edit-tariffs");
+    let tariffs = scratch.file("tariffs.csv", "meter,price\nm,2\n");
+    let before = format!(
+        "connector tariffs = file(path: {tariffs:?})\nevent Tariff: meter: str, price: int\n\
+         table Tariffs = Tariff .from(tariffs) .key(meter)\n\
+         stream S = Use .lookup(Tariffs as t, on: meter == t.meter) .select(cost: kwh * (t.price ?? 0))\n\
+         .window(1m) .aggregate(total: sum(cost)) .emit(total)"
+    );
+    let outer = before.replace("t.meter)", "t.meter, outer: true)");
+    assert_eq!(results_after_edit(&before, &outer, &[]), [r#"00Z {"total":564}"#]);
+    let refused = edited("unit", &before, &before.replace("kwh *", "1000 * kwh *"), &[]).exits(2);
+    refused.stderr_has(&["state would be lost", "sum(cost) has another definition"]);
 }

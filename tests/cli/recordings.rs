@@ -99,3 +99,20 @@ stream States = State .from(plant, topic: \"state/{device}\", format: \"text\") 
     assert_eq!(run.stdout.lines().count(), 3, "{}", run.stdout);
     assert!(!run.stderr.contains("no_type") && !run.stderr.contains("bad_json"), "{}", run.stderr);
 }
+
+#[test]
+fn replay_counts_lost_state_and_changed_deadlines_as_differences() {
+    let scratch = Scratch::new("replay-state");
+    let program = "stream Unpaid = Order as o -> not Payment where id == o.id .within(2h) .emit(id: o.id)\n\
+                   stream Orders = Order .window(100) .aggregate(n: count()) .emit(n)";
+    scratch.file("program.vpl", program);
+    scratch.file("input.evt", "@1s Order { id: 1 }\n@2s Payment { id: 1 }\n");
+    scratch.file("options.txt", "--end keep");
+    for (from, to, difference) in
+        [("2h", "1h", "changed: stream Unpaid: .within"), ("100", "200", "lost: stream Orders")]
+    {
+        let edited = scratch.file("edited.vpl", program.replace(from, to));
+        let stdout = rarog(&["replay", &scratch.path(""), "--against", &edited]).exits(1).stdout;
+        assert!(stdout.starts_with(&format!("the same 0 outputs\n{difference}")), "{stdout}");
+    }
+}

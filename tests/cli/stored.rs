@@ -54,7 +54,7 @@ fn wait_for<T>(what: &str, mut poll: impl FnMut() -> Option<T>) -> T {
 }
 
 /// Interrupted runs on `input.jsonl`: the program, and the folder of its checkpoint.
-const FILE_RUNS: [(&str, &str); 9] = [
+const FILE_RUNS: [(&str, &str); 12] = [
     ("operators.vpl", "on-file"),
     ("tables.vpl", "on-file-tables"),
     ("tables.vpl", "0.2.0/on-file-tables"),
@@ -64,6 +64,9 @@ const FILE_RUNS: [(&str, &str); 9] = [
     ("operators.vpl", "0.5.0/log"),
     ("0.5.0/deadlines.vpl", "0.5.0/deadlines"),
     ("0.5.0/deadlines.vpl", "0.5.0/spilled"),
+    ("0.5.0/deadlines.vpl", "0.6.0/version-4"),
+    ("0.5.0/deadlines.vpl", "0.6.0/deadlines"),
+    ("0.5.0/deadlines.vpl", "0.6.0/spilled"),
 ];
 
 /// Interrupted runs with per-key clocks: the program, its input, and the folder of its checkpoint.

@@ -211,8 +211,8 @@ run_part() {
         equivalence-live) RAROG_CASES=$count optimized integration --ignored --nocapture live::equivalence:: ;;
         rotations) RAROG_SEEDS=$count optimized integration random_rotations_lose_and_repeat_nothing_silently ;;
         edits)
-            # A seed makes 15 edits on each of the four transports.
-            RAROG_EDIT_SEEDS=$(((count + 59) / 60)) optimized integration random_edits_are_exact_or_refused
+            # A seed makes 25 edits on each of the four transports.
+            RAROG_EDIT_SEEDS=$(((count + 99) / 100)) optimized integration random_edits_are_exact_or_refused
             ;;
         chaos) RAROG_CHAOS_SECONDS=$count optimized integration chaos::random ;;
         chaos-defects) tests/live/cluster/chaos/defects.sh ;;

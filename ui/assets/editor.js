@@ -175,6 +175,8 @@ form.addEventListener("input", ({ target }) => {
 });
 form.addEventListener("submit", (event) => {
   const { name, value } = event.submitter;
+  // The comparison opens in another tab.
+  if (value === "compare") return;
   if (name !== "result" && value !== "try" && value !== "capture") return void (isEdited = false);
   event.preventDefault();
   event.stopPropagation();

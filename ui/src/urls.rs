@@ -13,6 +13,7 @@ pub const CONNECTORS: &str = "/ui/connectors";
 /// All tables.
 pub const TABLES: &str = "/ui/tables";
 pub const EDITOR: &str = "/ui/editor";
+pub const COMPARISON: &str = "/ui/editor/comparison";
 
 /// One pipeline.
 pub fn pipeline(id: Uuid) -> String {

@@ -273,7 +273,7 @@ impl<S: LogServer> SourceSetup for PartitionedSetup<S> {
     }
 
     fn start_before(&mut self, filter: &str, time: SystemTime) {
-        let time = self.config.period.map_or(time, |period| time.max(period.since));
+        let time = self.config.period.as_ref().map_or(time, |period| time.max(period.since));
         for of in self.config.filters.iter_mut().filter(|of| of.text == filter) {
             let time = *of.needed_from.insert(of.needed_from.map_or(time, |known| known.min(time)));
             if of.rewinds() {

@@ -289,7 +289,7 @@ impl<S: LogServer> Driver<S> {
     /// Returns the offsets at which these partitions end, if the source has a period, and reports those that begin later.
     async fn period_ends(&self, log: &S::Log, starts: &[(PartitionId, u64)]) -> Result<Vec<u64>, Interruption> {
         let config = &self.shared.config;
-        let Some(period) = config.period else { return Ok(Vec::new()) };
+        let Some(period) = &config.period else { return Ok(Vec::new()) };
         let ids: Vec<PartitionId> = starts.iter().map(|(id, _)| id.clone()).collect();
         let mut expired = Vec::new();
         for ((id, offset), first) in starts.iter().zip(log.offsets(&ids, StartPosition::Earliest).await?) {
@@ -306,7 +306,8 @@ impl<S: LogServer> Driver<S> {
             let expired = expired.join(", ");
             self.report(format!("warning: records at the start of the period may have expired in {expired}"));
         }
-        Ok(log.offsets(&ids, period.until.map_or(StartPosition::Latest, StartPosition::Time)).await?)
+        let ends = log.offsets(&ids, period.until.map_or(StartPosition::Latest, StartPosition::Time)).await?;
+        Ok(ids.into_iter().zip(ends).map(|(id, end)| period.end(self.server.to_string(), id, end)).collect())
     }
 
     /// Returns the positions of the filters from which `new` ones may take subjects over.

@@ -156,19 +156,21 @@ impl EditAccount {
 /// Returns the stateful operators of `old`, followed by those that `new` adds.
 pub fn of_program(old: &Plan, new: &Plan) -> Vec<StatefulOperator> {
     let [of_old, of_new] = [old, new].map(ProgramIdentity::of);
-    compare((old, &of_old), (new, &of_new), &Vec::from_iter(of_old.operators.values().cloned()))
+    compare(old, &of_old, new, &of_new, &Vec::from_iter(of_old.operators.values().cloned()))
 }
 
 /// Like [`of_program`], while the state is as an earlier release has stored it.
 pub fn of_earlier_state(old: &Plan, new: &Plan) -> Vec<StatefulOperator> {
     let [of_old, of_new] = [old, new].map(ProgramIdentity::of);
-    compare((old, &of_old), (new, &of_new), &migrate::as_stored_earlier(old, &of_old, new, &of_new))
+    compare(old, &of_old, new, &of_new, &migrate::as_stored_earlier(old, &of_old, new, &of_new))
 }
 
 /// `stored` has the identity in the checkpoint of each operator of `old`.
 fn compare(
-    (old, of_old): (&Plan, &ProgramIdentity),
-    (new, of_new): (&Plan, &ProgramIdentity),
+    old: &Plan,
+    of_old: &ProgramIdentity,
+    new: &Plan,
+    of_new: &ProgramIdentity,
     stored: &[OperatorIdentity],
 ) -> Vec<StatefulOperator> {
     let operator = |plan: &Plan, node: NodeId, state| {

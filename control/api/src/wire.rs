@@ -452,6 +452,9 @@ pub struct InstallOrder {
     pub partition_key: Option<String>,
     /// The group's display name.
     pub group_name: String,
+    /// The revision of the group that has deployed this program, which marks its results.
+    #[serde(default)]
+    pub revision: u64,
     /// The VPL source, for display.
     pub source: Arc<str>,
     /// The plan, without the secrets of cluster connectors.
@@ -519,6 +522,7 @@ impl InstallOrder {
             replicas: 1,
             partition_key: None,
             group_name: String::new(),
+            revision: 0,
             source: "".into(),
             plan,
             connectors: BTreeMap::new(),

@@ -6,6 +6,7 @@
 //! ```
 
 pub(crate) mod alarms;
+mod comparisons;
 mod connector_test;
 mod flow;
 pub(crate) mod graph;
@@ -27,6 +28,7 @@ mod states;
 pub(crate) mod tables;
 mod transfers;
 
+pub use comparisons::{ComparisonRunner, Comparisons};
 pub use flow::{CheckpointPauses, EndpointFlow, ExplanationTask, FlowObserver, PendingAnswer, PipelineFlow};
 pub use inspection::LocalPipelines;
 pub use letters::DeadLetterAccess;
@@ -157,7 +159,8 @@ pub fn inspection_routes(pipelines: Arc<dyn LocalPipelines>, others: RouteTable,
 pub fn openapi() -> Value {
     let own = routes::routes().into_iter().map(|route| route.call);
     let inspection = inspection::routes().into_iter().map(|route| route.call);
-    rarog_api::openapi(TITLE, own.chain(inspection).chain(crate::overview::calls()).chain(crate::editor::calls()))
+    let others = crate::overview::calls().chain(crate::editor::calls()).chain(comparisons::calls());
+    rarog_api::openapi(TITLE, own.chain(inspection).chain(others))
 }
 
 #[cfg(test)]

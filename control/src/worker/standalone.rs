@@ -233,7 +233,12 @@ pub fn key(id: Uuid, deployed: &StandalonePipeline) -> PipelineKey {
 
 fn order(id: Uuid, deployed: &StandalonePipeline, program: &CompiledProgram) -> InstallOrder {
     let order = InstallOrder::new(key(id, deployed), deployed.epoch, id, program.plan.clone());
-    InstallOrder { group_name: deployed.name.to_string(), source: deployed.source.clone(), ..order }
+    InstallOrder {
+        group_name: deployed.name.to_string(),
+        revision: deployed.epoch,
+        source: deployed.source.clone(),
+        ..order
+    }
 }
 
 #[cfg(test)]

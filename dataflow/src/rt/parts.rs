@@ -6,7 +6,7 @@
 //! ```
 //! Splitting never changes the results.
 
-use crate::batch::{Chunk, Rows, phase};
+use crate::batch::{Chunk, ChunkSender, RecordCauses, Rows, phase};
 use crate::decode::DecodedChunk;
 use crate::run::EmissionPace;
 use std::ops::Range;
@@ -69,10 +69,14 @@ fn part(chunk: &mut DecodedChunk, records: Range<usize>) -> DecodedChunk {
     let inputs = chunk.inputs.iter().map(|rows| rows.as_ref().and_then(|rows| rows_of(rows, &records))).collect();
     let indices: Vec<u32> = records.clone().map(|record| record as u32).collect();
     let of = &chunk.chunk;
+    let first = records.start as u32;
+    let shifted =
+        |all: Arc<RecordCauses>| Arc::new(RecordCauses::Read(Box::new(move |record| all.get(first + record))));
+    let sender = ChunkSender { causes: of.sender.causes.clone().map(shifted), ..ChunkSender::default() };
     let clocks = of.clocks.times()[records].to_vec().into();
     let whole = of.records.as_ref().map(|whole| whole.take(&indices));
     DecodedChunk {
-        chunk: Chunk { clocks, records: whole, source: of.source, ..Chunk::default() },
+        chunk: Chunk { clocks, records: whole, source: of.source, sender, ..Chunk::default() },
         inputs,
         dead: std::mem::take(&mut chunk.dead),
         records: std::mem::take(&mut chunk.records),

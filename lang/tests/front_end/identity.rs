@@ -85,6 +85,21 @@ fn values_are_known_by_their_expressions() {
 }
 
 #[test]
+fn variable_keeps_its_value_while_its_inputs_keep_their_meaning() {
+    let program = "stream S = A .select(energy: kwh, load: kw, is_on: kw > 1) \
+        .remember(used: if is_on and load > 5 then energy else 0, total: (prev(total) ?? 0) + used) .emit(total)";
+    assert_fates(
+        program,
+        &[
+            ("> 5", "> 6", Unchanged),
+            ("kw > 1", "kw > 2", Unchanged),
+            ("+ used", "+ used + load", Unchanged),
+            ("energy: kwh", "energy: 1000 * kwh", Lost),
+        ],
+    );
+}
+
+#[test]
 fn lookup_upstream_may_change_unless_its_values_do() {
     let program = r#"connector b = mqtt(host: "h")
 event P: id: str, price: float, cost: float
@@ -190,7 +205,7 @@ fn encoding_is_pinned() {
         format!("{} {} {state}\n", operator.stream, operator.id)
     };
     let actual = String::from_iter(program.operators.values().map(line));
-    let pinned = std::fs::read_to_string(rarog_testkit::checkout().join("tests/stored/identities.txt")).unwrap();
+    let pinned = std::fs::read_to_string(rarog_testkit::checkout().join("tests/stored/0.6.0/identities.txt")).unwrap();
     assert!(actual == pinned, "{actual}");
 }
 

@@ -39,7 +39,8 @@ impl LiveIntake {
 
     /// Returns what identifies a source in the causes of its records, if those are needed.
     pub(super) fn source_identity(&self, state: &IntakeState, source: u32) -> Option<u64> {
-        self.parts.needs_causes.then(|| hash_bytes(state.position.sources[source as usize].name.as_bytes()))
+        let position = &state.position.sources[source as usize];
+        self.parts.needs_causes.then(|| hash_bytes(position.first_name.as_ref().unwrap_or(&position.name).as_bytes()))
     }
 
     fn time_carry(&self, state: &mut IntakeState, records: &TextRecords) -> TimeCarry {

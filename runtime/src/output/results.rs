@@ -11,6 +11,7 @@ use rarog_plan::plan::Plan;
 use rarog_plan::value::text::write_time;
 use std::borrow::Cow;
 use std::collections::BTreeMap;
+use std::fmt::Debug;
 use std::io::{self, ErrorKind, IsTerminal, Write};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -25,6 +26,13 @@ pub enum ResultFormat {
     Csv(Arc<ResultTable>),
     /// Results are only counted.
     None,
+    /// Results are passed on instead, and their [causes](rarog_dataflow::batch::Chunk::cause_of) are known.
+    Observed(Arc<dyn ResultObserver>),
+}
+
+pub trait ResultObserver: Debug + Send + Sync {
+    /// Called for each chunk, and may block. `encoders` are those of the nodes that have results.
+    fn completed(&self, completed: &CompletedChunk, encoders: &[Option<ResultEncoder>]);
 }
 
 /// The CSV table that the pipelines of a run share.
@@ -61,6 +69,10 @@ impl ResultFormat {
     /// Returns whether results are only counted.
     pub fn is_none(&self) -> bool {
         matches!(self, ResultFormat::None)
+    }
+
+    pub fn is_observed(&self) -> bool {
+        matches!(self, ResultFormat::Observed(_))
     }
 
     /// Called when a pipeline starts; `continues` is true if it resumes the same program from a checkpoint.
@@ -117,8 +129,10 @@ impl Results {
         for output in &outputs {
             count(&mut self.written, &output.rows);
         }
-        if self.format.is_none() {
-            return;
+        match &self.format {
+            ResultFormat::None => return,
+            ResultFormat::Observed(observer) => return observer.completed(completed, &self.encoders),
+            _ => {}
         }
         match outputs[..] {
             [] => return,
@@ -139,7 +153,7 @@ impl Results {
     fn write(&mut self, output: &OutputRows, row: usize) {
         let Some(encoder) = &self.encoders[output.node as usize] else { return };
         match &self.format {
-            ResultFormat::None => {}
+            ResultFormat::None | ResultFormat::Observed(_) => {}
             ResultFormat::Jsonl => encoder.jsonl(&mut self.buffer, &output.rows, row),
             ResultFormat::Pretty => pretty(&mut self.buffer, encoder, &output.rows, row),
             ResultFormat::Csv(table) => {

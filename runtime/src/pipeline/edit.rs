@@ -104,6 +104,9 @@ fn stored_endpoints(saved: &LivePosition, fresh: &LivePosition, places: &[Option
 
 fn continued(fresh: SourcePosition, latest: &SourcePosition, all: &[&SourcePosition]) -> SourcePosition {
     let mut source = SourcePosition { name: fresh.name, reads: fresh.reads, ..latest.clone() };
+    if source.name != latest.name {
+        source.first_name.get_or_insert_with(|| latest.name.clone());
+    }
     if source.name != latest.name && source.history.is_none() && source.reads.iter().any(|end| end.kind == "file") {
         source.files = all.iter().flat_map(|before| before.file_positions()).collect();
         source.former_paths = all.iter().flat_map(|before| before.paths()).collect();

@@ -53,7 +53,7 @@ impl LivePipeline {
                     log: start.log.clone(),
                     stop: &self.stop,
                     wall: self.clock.wall(),
-                    period: options.period,
+                    period: options.period.clone(),
                 };
                 let Some(scanned) = scan.run(setup.open(0, hooks)?)? else { return Ok(None) };
                 scanned

@@ -194,7 +194,7 @@ impl<'o> Opening<'o> {
             retention: budget
                 .map(|budget| budget.retention(ClockMode::live(wiring.idle.len()), beginning.start.state_bytes())),
             alarms: alarms.as_ref().map(|_| Arc::default()),
-            has_ids: wiring.sinks.iter().any(|end| end.setup.sends_messages()),
+            has_ids: context.output.is_observed() || wiring.sinks.iter().any(|end| end.setup.sends_messages()),
             slice_rows: options.chunk_rows,
             spill: RunSpill::new(options.spill.clone()),
             ..RunEnvironment::new(&plan)
@@ -273,7 +273,7 @@ impl<'o> Opening<'o> {
             member: options.member.clone().map(|member| member as _),
             alarms: self.alarms.clone(),
             units: options.member.as_ref().map(|member| member.units.clone()),
-            needs_causes: self.env.has_ids && needs_record_causes(&self.plan),
+            needs_causes: self.context.output.is_observed() || self.env.has_ids && needs_record_causes(&self.plan),
         }
     }
 

@@ -165,7 +165,7 @@ impl FeedStart {
         let log = self.log.clone();
         let mut merge = FileMerge::new(&self.plan, Some(&self.subscriptions), Box::new(move |line| log(line)));
         merge.chunk_bytes *= self.chunk_scale();
-        merge.period = self.set.period;
+        merge.period = self.set.period.clone();
         merge.wall_clock = || Clock::System.wall();
         merge
     }

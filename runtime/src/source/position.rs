@@ -17,6 +17,9 @@ use std::path::Path;
 pub struct SourcePosition {
     /// The path, or the client id and filter.
     pub name: String,
+    /// Its name before any edit, from which the ids of outputs derive.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub first_name: Option<String>,
     /// Bytes read from a file, or readings produced by a generator.
     pub offset: u64,
     /// The number of records that the fetches of a polled table have had.

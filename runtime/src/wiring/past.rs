@@ -27,7 +27,7 @@ pub fn wire_past(
     client: &ClientIdentity,
     secrets: &Secrets,
     plan: &Plan,
-    period: Period,
+    period: &Period,
 ) -> Result<Wiring, PipelineError> {
     let mut reading = plan.clone();
     for node in &mut reading.nodes {
@@ -53,7 +53,7 @@ pub fn wire_past(
 }
 
 /// Returns a warning if the source cannot give all of the period.
-fn restrict(end: &mut SourceEndpoint, plan: &Plan, period: Period) -> Result<Option<String>, PipelineError> {
+fn restrict(end: &mut SourceEndpoint, plan: &Plan, period: &Period) -> Result<Option<String>, PipelineError> {
     let connector = &end.name.connector;
     let table = end.routes.iter().flat_map(|route| &route.tables).next();
     if let Some(table) = table.filter(|table| table.is_polled) {
@@ -61,7 +61,7 @@ fn restrict(end: &mut SourceEndpoint, plan: &Plan, period: Period) -> Result<Opt
     }
     // Its scan applies the period.
     let is_history = end.routes.iter().all(|route| route.is_history);
-    if is_history || end.setup.read_period(period) {
+    if is_history || end.setup.read_period(period.clone()) {
         return Ok(None);
     }
     let has_history =

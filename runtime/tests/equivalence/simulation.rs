@@ -86,8 +86,7 @@ pub fn run(case: &Case, plan: &Arc<Plan>) -> Result<Vec<String>, String> {
     simulation.shut_down(Shutdown::Crash)?;
     let lines = simulation.collector.lines();
     simulation.sent.check_placements()?;
-    // After a crash, a table can load again, and lookups then get new ids.
-    if case.has_sink && case.exception().is_none() && !case.topics.iter().any(|topic| topic.is_table) {
+    if case.has_sink && case.exception().is_none() {
         simulation.sent.check_deduplicated(&lines)?;
     }
     Ok(lines)

@@ -7,6 +7,7 @@ use rarog_connectors::connector::{OutcomeHook, Sink, SinkHooks, SinkSetup};
 use rarog_connectors::error::OpenError;
 use rarog_connectors::message::{Outcome, Output, Ticket};
 use rarog_runtime::wiring::Wiring;
+use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::Arc;
@@ -48,8 +49,10 @@ impl SentOutputs {
         let payloads = Vec::from_iter(ids.keys().map(ToString::to_string));
         compare("the sink gets other outputs than the results", &distinct, &payloads)?;
         for (payload, ids) in ids {
-            if ids.len() > results.iter().filter(|result| *result == payload).count() {
-                return Err(format!("a repeated output has a new id: {ids:?}\n  {payload}"));
+            match ids.len().cmp(&results.iter().filter(|result| *result == payload).count()) {
+                Ordering::Greater => return Err(format!("a repeated output has a new id: {ids:?}\n  {payload}")),
+                Ordering::Less => return Err(format!("equal outputs have one id: {ids:?}\n  {payload}")),
+                Ordering::Equal => {}
             }
         }
         Ok(())

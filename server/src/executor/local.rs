@@ -10,6 +10,7 @@ use super::{ExecutorSettings, ExecutorShared, LiveExecutor, meters};
 use crate::inspection::tap::Tap;
 use futures_util::future::join_all;
 use rarog_api::wire::PipelineMetrics;
+use rarog_connectors::access::AccessPolicy;
 use rarog_connectors::client_identity::ClientIdentity;
 use rarog_dataflow::rt::RunOutcome;
 use rarog_dataflow::run::RunError;
@@ -33,6 +34,8 @@ pub struct LocalOrder<'a> {
     pub plan: &'a Plan,
     pub context: &'a RunContext,
     pub options: &'a PipelineOptions,
+    /// Applies to a pipeline that reads a period.
+    pub policy: &'a AccessPolicy,
     pub threads: u16,
     /// Whether the summary reports every step.
     pub reports_steps: bool,
@@ -58,7 +61,7 @@ impl LiveExecutor {
     /// Opens and starts a pipeline. Sources connect after the sinks, so that a takeover disconnects the
     /// previous run's outputs before its inputs.
     pub(crate) fn start_local(&self, order: LocalOrder) -> Result<SupervisedPipeline, Box<dyn Error>> {
-        let LocalOrder { key, plan, context, options, threads, reports_steps, is_inspected } = order;
+        let LocalOrder { key, plan, context, options, policy, threads, reports_steps, is_inspected } = order;
         let folder = options.filter_folder.as_deref();
         let names = SessionNames::read(folder, &key.name).edited(plan);
         let of_run = ClientIdentity::of_run(&key.name);
@@ -69,8 +72,12 @@ impl LiveExecutor {
             filter_folder: options.filter_folder.clone(),
             ..of_run
         };
-        let mut wiring = match options.period {
-            Some(period) => wire_past(&client, &context.secrets, plan, period)?,
+        let mut wiring = match &options.period {
+            Some(period) => {
+                let mut wiring = wire_past(&client, &context.secrets, plan, period)?;
+                wiring.restrict(policy)?;
+                wiring
+            }
             None => wire(&client, &context.secrets, plan)?,
         };
         if wiring.sources.is_empty() && !has_timer(&wiring.plan) {
@@ -85,7 +92,7 @@ impl LiveExecutor {
         let steps = StepWatch::start(pipeline.plan(), pipeline.env(), reports_steps);
         let plan = pipeline.plan();
         let tap =
-            Arc::new(if is_inspected { Tap::new(plan, self.0.logs.of(&key)) } else { Tap::without_results(plan) });
+            Arc::new(if is_inspected { Tap::new(plan, 0, self.0.logs.of(&key)) } else { Tap::without_results(plan) });
         tap.observe(&pipeline);
         let open = Arc::new(launch(&self.0, pipeline, job, threads, tap)?);
         supervisor.set_open(open.clone());

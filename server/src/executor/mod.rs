@@ -236,6 +236,11 @@ impl LiveExecutor {
         tasks::spawn_task(monitor::watch(Arc::downgrade(&self.0), self.0.alert.clone()));
     }
 
+    /// Returns how much memory may be used before pipelines are affected.
+    pub fn spare_bytes(&self) -> u64 {
+        states::spare_bytes(&self.0)
+    }
+
     /// Sets what the worker reports about its disk.
     pub fn set_disk_problem(&self, problem: Option<String>) {
         let before = std::mem::replace(&mut *self.0.disk_problem.lock(), problem.clone());

@@ -181,7 +181,7 @@ pub(super) fn open(
     let member = links.map(|links| distributed::lead(links, &mut wiring, &mut beginning)).transpose()?;
     let loaded = beginning.load_parts(&ClusterParts::new(shared.peers.get(), &order.pipeline), &wiring.plan);
     loaded.map_err(|error| MemberError::Interrupted(error.to_string()))?;
-    let tap = Arc::new(Tap::new(&wiring.plan, shared.logs.of(&order.pipeline)));
+    let tap = Arc::new(Tap::new(&wiring.plan, order.revision, shared.logs.of(&order.pipeline)));
     let mut initial = assignment.state.clone().map(|state| (state, beginning.start.chunk));
     // The uploaded segments of a backup must not stay on the disk.
     if let Some(spilled) = initial.as_mut().and_then(|(state, _)| state.spilled.as_mut())
@@ -206,7 +206,7 @@ pub(super) fn open_secondary(
     let part = distributed::follow(links, connecting_wiring(shared, order, &secrets, &peers.ownership, index))?;
     let (member, wiring, beginning) = part;
     // Users see its outputs at the primary.
-    let tap = Arc::new(Tap::new(&wiring.plan, ResultLog::unused()));
+    let tap = Arc::new(Tap::new(&wiring.plan, order.revision, ResultLog::unused()));
     let context = context(order, secrets, DeadFile::default());
     let parts = PipelineParts { member: Some(member.clone()), wiring, beginning };
     start(shared, order, supervisor, parts, &context, tap).map_err(|error| {

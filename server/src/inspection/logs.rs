@@ -3,6 +3,7 @@
 //! Readers exert no backpressure, and hold only a cursor. Invariants: a reader gets every result after its cursor, or a
 //! gap in its place; a log that nobody reads stops buffering, so that its results are no longer encoded.
 
+use super::latest_results::RecentResults;
 use parking_lot::Mutex;
 use rarog_api::seams::real::SystemEntropy;
 use rarog_api::seams::{Entropy, Pending};
@@ -24,6 +25,8 @@ const TOTAL_BYTES: usize = 256 << 20;
 const ENTRY_BYTES: usize = 48;
 /// How long a log waits for its first reader, and for a reader after all its results were replaced.
 const READER_TIMEOUT: Duration = Duration::from_secs(60);
+/// How long the latest results of a stopped pipeline are kept for its return.
+const RETURN_TIMEOUT: Duration = Duration::from_secs(60);
 /// The number of results that are added or read while the lock is held.
 pub const RESULTS_PER_LOCK: usize = 256;
 
@@ -111,22 +114,25 @@ struct LogState {
     is_closed: bool,
 }
 
+type SharedResults = Arc<Mutex<RecentResults>>;
+
 /// The results of one pipeline. It outlasts restarts of the pipeline in this process.
 #[derive(Clone)]
 pub struct ResultLog {
     state: watch::Sender<LogState>,
     total: Arc<AtomicUsize>,
+    pub(super) latest: SharedResults,
 }
 
 impl ResultLog {
-    fn new(total: Arc<AtomicUsize>) -> ResultLog {
+    fn new(total: Arc<AtomicUsize>, latest: SharedResults) -> ResultLog {
         let state = LogState { buffer: Some(ResultBuffer::new(&total)), is_closed: false };
-        ResultLog { state: watch::Sender::new(state), total }
+        ResultLog { state: watch::Sender::new(state), total, latest }
     }
 
     /// Returns a log that buffers nothing.
     pub fn unused() -> ResultLog {
-        ResultLog { state: watch::Sender::default(), total: Arc::default() }
+        ResultLog { state: watch::Sender::default(), total: Arc::default(), latest: Arc::default() }
     }
 
     /// Returns whether it needs all results.
@@ -204,19 +210,30 @@ impl OutputWatch for ResultReader {
 #[derive(Default)]
 pub struct Logs {
     logs: Mutex<BTreeMap<PipelineKey, ResultLog>>,
+    /// The latest results of the pipelines that have stopped last, because an edit stops a pipeline too.
+    stopped: Mutex<VecDeque<(PipelineKey, SharedResults, Instant)>>,
     total: Arc<AtomicUsize>,
 }
 
 impl Logs {
     /// Returns a pipeline's log, creating it if needed.
     pub fn of(&self, pipeline: &PipelineKey) -> ResultLog {
-        self.logs.lock().entry(pipeline.clone()).or_insert_with(|| ResultLog::new(self.total.clone())).clone()
+        let new = || {
+            let mut stopped = self.stopped.lock();
+            let earlier = stopped.iter().position(|(key, _, at)| key == pipeline && at.elapsed() < RETURN_TIMEOUT);
+            let latest = earlier.and_then(|index| stopped.remove(index)).map(|(_, latest, _)| latest);
+            ResultLog::new(self.total.clone(), latest.unwrap_or_default())
+        };
+        self.logs.lock().entry(pipeline.clone()).or_insert_with(new).clone()
     }
 
     /// Removes a stopped pipeline's log. Its readers still get the buffered results.
     pub fn forget(&self, pipeline: &PipelineKey) {
         if let Some(log) = self.logs.lock().remove(pipeline) {
             log.state.send_modify(|state| state.is_closed = true);
+            let mut stopped = self.stopped.lock();
+            stopped.retain(|(.., at)| at.elapsed() < RETURN_TIMEOUT);
+            stopped.push_back((pipeline.clone(), log.latest, Instant::now()));
         }
     }
 }

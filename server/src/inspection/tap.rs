@@ -3,7 +3,7 @@
 //!
 //! Invariants: it never blocks, and unless the log is buffering or a caller waits, it encodes only the retained results.
 
-use super::latest_results::RecentResults;
+use super::latest_results::ResultProducer;
 use super::logs::{RESULTS_PER_LOCK, ResultLog};
 use parking_lot::{Mutex, MutexGuard};
 use rarog_api::seams::Clock;
@@ -19,15 +19,13 @@ use rarog_runtime::pipeline::LivePipeline;
 use rarog_runtime::pipeline::host::OutputObserver;
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 
 pub struct Tap {
     /// Indexed by node. Only output nodes have an encoder.
     encoders: Vec<Option<ResultEncoder>>,
     log: ResultLog,
-    /// The id of the pipeline's retention, if it has one.
-    retention: OnceLock<u64>,
-    latest: Mutex<RecentResults>,
+    producer: ResultProducer,
     /// The callback of each awaited chunk, and what the chunk has caused so far.
     expected: Mutex<BTreeMap<u64, (CausedHook, Caused)>>,
 }
@@ -48,27 +46,21 @@ pub struct Caused {
 pub type CausedHook = Box<dyn FnOnce(Caused) + Send>;
 
 impl Tap {
-    /// Creates a tap for a plan's outputs.
-    pub fn new(plan: &Plan, log: ResultLog) -> Tap {
-        Tap {
-            encoders: ResultEncoder::of_nodes(plan),
-            log,
-            retention: OnceLock::new(),
-            latest: Mutex::new(RecentResults::new(plan)),
-            expected: Mutex::default(),
-        }
+    /// Creates a tap for a plan's outputs. The `revision` of a run is 0.
+    pub fn new(plan: &Plan, revision: u64, log: ResultLog) -> Tap {
+        let producer = log.latest.lock().begin(plan, revision, Moment(SystemClock.now_ms()));
+        Tap { encoders: ResultEncoder::of_nodes(plan), log, producer, expected: Mutex::default() }
     }
 
     /// Creates a tap that reports only the dead letters of awaited chunks.
     pub fn without_results(plan: &Plan) -> Tap {
-        Tap { encoders: plan.nodes.iter().map(|_| None).collect(), ..Tap::new(plan, ResultLog::unused()) }
+        let encoders = plan.nodes.iter().map(|_| None).collect();
+        Tap { encoders, log: ResultLog::unused(), producer: ResultProducer::default(), expected: Mutex::default() }
     }
 
     /// Must be called before the dataflow starts.
     pub fn observe(self: &Arc<Self>, pipeline: &LivePipeline) {
-        if let Some(retention) = &pipeline.env().retention {
-            _ = self.retention.set(retention.id);
-        }
+        self.producer.env.get_or_init(|| pipeline.env().clone());
         // Results of other workers may not have arrived before the pipeline restarted.
         if pipeline.member().is_some() && self.log.is_buffering() {
             self.log.interrupt();
@@ -78,7 +70,7 @@ impl Tap {
 
     /// Returns up to `limit` results of each stream.
     pub fn latest(&self, limit: usize) -> LatestResults {
-        self.latest.lock().latest(limit, self.retention.get().copied())
+        self.log.latest.lock().latest(&self.producer, limit)
     }
 
     fn expected(&self) -> MutexGuard<'_, BTreeMap<u64, (CausedHook, Caused)>> {
@@ -97,7 +89,7 @@ impl Tap {
 
     fn record(&self, chunk: u64, output @ OutputRows { node, rows }: &OutputRows) {
         let Some(encoder) = &self.encoders[*node as usize] else { return };
-        self.latest.lock().push(encoder, chunk, output, Moment(SystemClock.now_ms()));
+        self.log.latest.lock().push(&self.producer, encoder, chunk, output, Moment(SystemClock.now_ms()));
         let mut line = Vec::new();
         let mut encode = |row| {
             line.clear();
@@ -119,6 +111,12 @@ impl Tap {
             InjectedRecord { event_type: rows.event.get(row).to_string(), fields }
         };
         (0..rows.len()).map(record).collect()
+    }
+}
+
+impl Drop for Tap {
+    fn drop(&mut self) {
+        self.log.latest.lock().end(&self.producer);
     }
 }
 

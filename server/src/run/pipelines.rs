@@ -5,6 +5,7 @@ use crate::executor::{LiveExecutor, LocalOrder, SupervisedPipeline};
 use rarog_api::seams::Clock;
 use rarog_api::seams::real::SystemClock;
 use rarog_api::types::Moment;
+use rarog_connectors::access::AccessPolicy;
 use rarog_lang::plan::Plan;
 use rarog_model::ids::{PipelineKey, Uuid};
 use rarog_runtime::output::dead_letters::DeadLetterLog;
@@ -33,6 +34,8 @@ pub struct RunSettings {
     /// Without `checkpoints`, which `storage` decides for each pipeline.
     pub options: PipelineOptions,
     pub storage: RunStorage,
+    /// What a pipeline that reads a period may use.
+    pub policy: AccessPolicy,
     /// Threads per pipeline.
     pub threads: u16,
     /// Whether the summary reports every step.
@@ -110,6 +113,7 @@ impl LiveRun {
             plan: &program.plan,
             context: &RunContext { dead, ..context.clone() },
             options: &options,
+            policy: &settings.policy,
             threads: settings.threads,
             reports_steps: settings.reports_steps,
             is_inspected: settings.is_inspected,

@@ -3,6 +3,8 @@
 use super::shared::{ChangeArgs, Cluster, ReadArgs};
 use crate::args::constants::ConstantArgs;
 use crate::args::losses::LossArgs;
+use crate::args::period::PeriodArgs;
+use crate::args::run::FileInputArgs;
 use clap::{Args, ValueEnum};
 use std::path::PathBuf;
 
@@ -92,11 +94,15 @@ pub enum ManifestFormat {
 /// Arguments of `diff`.
 #[derive(Clone, Debug, Args)]
 #[command(
-    after_help = "Examples:\n  rarog diff -f sensors\n  rarog diff -f sensors > /dev/null && echo nothing to do\n\nExit code 1 if there are differences."
+    after_help = "Examples:\n  rarog diff -f sensors\n  rarog diff -f sensors --since 7d      also compare the results on the last week\n  rarog diff -f sensors > /dev/null && echo nothing to do\n\nExit code 1 if there are differences."
 )]
 pub struct DiffArgs {
     #[command(flatten)]
     pub files: Files,
+    #[command(flatten)]
+    pub period: PeriodArgs,
+    #[command(flatten)]
+    pub input: FileInputArgs,
     /// Print one JSON object with a "schema" field
     #[arg(long)]
     pub json: bool,

@@ -11,7 +11,7 @@ use crate::failure::Failure;
 use crate::terminal::unified;
 use rarog_api::line_marks::for_diff;
 use rarog_api::state_changes::{self, EditAccount, HeldResults};
-use rarog_api::types::{ConnectorView, GroupView, PipelineSpecView};
+use rarog_api::types::{ComparisonReport, ConnectorView, GroupView, PipelineSpecView};
 use rarog_api::units::counted;
 use rarog_lang::edit::Endpoint;
 use rarog_lang::plan::Plan;
@@ -64,6 +64,9 @@ pub struct PipelineDiff {
     pub account: EditAccount,
     /// A unified diff of the program.
     pub program: String,
+    /// With `--since` or `--input`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub results: Option<ComparisonReport>,
     #[serde(skip)]
     state: StateSetting,
 }
@@ -195,6 +198,7 @@ fn started(new: &PipelineSpec) -> PipelineDiff {
         effects: vec!["starts on the least loaded worker".into()],
         account: EditAccount::default(),
         program: unified("", &for_diff(&new.source)),
+        results: None,
         state: StateSetting::default(),
     }
 }
@@ -204,6 +208,7 @@ fn removed(old: RunningVersion, added: &[&Plan], planned: impl Fn(&str) -> Plan)
         effects: vec![format!("stops on {}, and its broker sessions are removed", old.on)],
         account: EditAccount::of_removal(&planned(&old.source), added.iter().copied(), old.held),
         program: unified(&for_diff(&old.source), ""),
+        results: None,
         state: old.wanted.state,
         pipeline: old.wanted.name,
         change: PipelineChange::Removed,
@@ -236,6 +241,7 @@ fn changed(
         pipeline: old.wanted.name,
         change: PipelineChange::Changed,
         effects,
+        results: None,
         state,
     })
 }

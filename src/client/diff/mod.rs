@@ -2,6 +2,7 @@
 
 mod account;
 mod compare;
+mod results;
 
 use super::call::{ClusterClient, GROUPS, segment};
 use super::{plans, project};
@@ -15,6 +16,7 @@ use rarog_api::state_changes::{self, EditAccount, EditImpact, StateChange, State
 use rarog_api::types::{GroupView, LocalPipeline};
 use rarog_lang::plan::Plan;
 use rarog_model::group_request::GroupRequest;
+use results::{EditedPipeline, ResultComparer};
 use serde::Serialize;
 
 /// Prints the diff. Returns `false` if there are differences.
@@ -22,13 +24,30 @@ pub fn diff(args: &DiffArgs) -> Result<bool, Failure> {
     let projects = project::read(&args.files)?;
     let client = ClusterClient::of(&args.cluster)?;
     let of_cluster = client.connectors()?;
-    let groups = projects.iter().map(|project| {
+    let comparer = ResultComparer::of(args, &client)?;
+    let mut groups = Vec::new();
+    let mut failures = Vec::new();
+    for project in &projects {
         let plans = project.compile(&of_cluster)?;
         let before: Option<GroupView> = client.find(&format!("{GROUPS}/{}", segment(&project.group.name)))?;
-        GroupDiff::of(&project.group, &project.connectors, &plans, before, &of_cluster)
-    });
-    let diff = Diff { groups: groups.collect::<Result<Vec<_>, _>>()? };
+        let sources = before.as_ref().map(|group| group.sources.clone()).unwrap_or_default();
+        let mut group = GroupDiff::of(&project.group, &project.connectors, &plans, before, &of_cluster)?;
+        for PipelineDiff { pipeline: name, results, .. } in &mut group.pipelines {
+            let (Some(comparer), Some(plan)) = (&comparer, plans.get(name.as_str())) else { continue };
+            let edited = EditedPipeline { project, name, plan, deployed: sources.get(name).map(String::as_str) };
+            match comparer.compare(&edited, &of_cluster) {
+                Ok(report) => *results = Some(report),
+                Err(failure) if comparer.is_cancelled() => return Err(failure),
+                Err(failure) => failures.push(format!("cannot compare {}/{name}: {}", group.group, failure.message)),
+            }
+        }
+        groups.push(group);
+    }
+    let diff = Diff { groups };
     print(&diff, args.json);
+    if !failures.is_empty() {
+        return Err(Failure::usage(failures.join("\n")));
+    }
     Ok(diff.groups.iter().all(GroupDiff::is_empty))
 }
 
@@ -106,5 +125,6 @@ fn format_pipeline(pipeline: &PipelineDiff, style: Style) -> String {
     if pipeline.change == PipelineChange::Changed {
         text += &style.diff(&pipeline.program);
     }
+    text.extend(pipeline.results.iter().map(|report| results::format(report, style)));
     text
 }

@@ -231,6 +231,11 @@ impl DeployGroup {
             invalid => Err(Failure::failed(format!("{invalid} programs of {} cannot run", self.group.name))),
         }
     }
+
+    /// Returns the program file of a pipeline.
+    pub fn file_of(&self, pipeline: &str) -> Option<&Path> {
+        self.files.get(pipeline).map(|(path, _)| &**path)
+    }
 }
 
 /// Returns the connectors available to programs. The project's connectors override the cluster's.

@@ -138,10 +138,14 @@ impl Browser {
         format!("/element/{}", found[ELEMENT].as_str().expect("it has an id"))
     }
 
-    /// Waits for an element and clicks it.
+    /// Waits for an element and clicks it. A live page may move or replace it in between, and then nothing is clicked.
     #[track_caller]
     pub fn click(&self, selector: &str) {
-        self.command(&format!("{}/click", self.element(selector)), json!({}));
+        let click = || match self.try_command(&format!("{}/click", self.element(selector)), json!({})) {
+            Err(error) if error.contains("element click intercepted") || error.contains("stale element") => None,
+            outcome => Some(outcome.expect("the browser clicks")),
+        };
+        wait_until_with(TIMEOUT, click, || format!("{selector} can be clicked"));
     }
 
     /// Waits for an element and replaces its content by typing.

@@ -263,9 +263,8 @@ fn survive_upgrade(kinds: &[(&str, &str)], worker_options: &[&str]) {
 fn all_state_kinds_survive_replica_rescale() {
     let kinds = KINDS;
     Comparison::start(&kinds, &[NO_BUDGET]).run_with_faults(DEFAULT_RATE / 4.0, |cluster| {
-        // Each kill hits a different worker at a different point. An interrupted rescale from or to one worker can change
-        // the ids of repeated outputs.
-        for (replicas, killed) in [(2, None), (3, Some(0)), (2, Some(1)), (3, Some(2)), (1, None)] {
+        // Each kill hits a different worker at a different point.
+        for (replicas, killed) in [(2, Some(0)), (3, None), (2, Some(1)), (1, Some(2))] {
             let group = group(&kinds, json!({"replicas": replicas, "partition_key": "k"}));
             let coordinator = cluster.coordinator(0);
             thread::scope(|scope| {
@@ -284,8 +283,6 @@ fn all_state_kinds_survive_replica_rescale() {
                 let are_running = entries.iter().all(|entry| entry["status"] == "running");
                 (are_running && entries.len() == replicas * kinds.len()).then_some(())
             });
-            // The pipelines restart once more when the killed worker is back, which would interrupt the next rescale.
-            wait_until_well(cluster);
         }
     });
 }

@@ -5,6 +5,7 @@ use crate::live::cluster::commands::try_rarog;
 use rarog_testkit::cluster::{Cluster, Layout};
 use rarog_testkit::{Broker, Observer, Seen, program};
 use serde_json::Value;
+use std::collections::HashSet;
 use std::fs;
 use std::path::PathBuf;
 
@@ -25,8 +26,15 @@ impl Outputs {
 
     /// Returns integer fields of the results that `keep` selects.
     pub fn rows<const N: usize>(&self, fields: [&str; N], keep: impl Fn(&Value) -> bool) -> Vec<[u64; N]> {
-        let row = |result: Value| fields.map(|field| result[field].as_u64().expect("the result has the field"));
-        self.0.seen().iter().map(Seen::json).filter(keep).map(row).collect()
+        rows(&self.0.seen(), fields, keep)
+    }
+
+    /// Like [`Outputs::rows`], for a consumer that deduplicates by id.
+    pub fn distinct_rows<const N: usize>(&self, fields: [&str; N], keep: impl Fn(&Value) -> bool) -> Vec<[u64; N]> {
+        let mut ids = HashSet::new();
+        let mut seen = self.0.seen();
+        seen.retain(|output| ids.insert(output.id.clone().expect("it has an id")));
+        rows(&seen, fields, keep)
     }
 
     #[track_caller]
@@ -37,6 +45,11 @@ impl Outputs {
         });
         assert!(has_arrived, "a result is missing; the last is {:?}", self.0.seen().last().map(Seen::json));
     }
+}
+
+fn rows<const N: usize>(seen: &[Seen], fields: [&str; N], keep: impl Fn(&Value) -> bool) -> Vec<[u64; N]> {
+    let row = |result: Value| fields.map(|field| result[field].as_u64().expect("the result has the field"));
+    seen.iter().map(Seen::json).filter(keep).map(row).collect()
 }
 
 /// What `rarog diff --json` says about the first changed pipeline.
@@ -85,7 +98,7 @@ impl Group {
         program::write(&self.folder, "meters", text);
     }
 
-    fn run(&self, command: &str) -> (i32, String, String) {
+    pub fn run(&self, command: &str) -> (i32, String, String) {
         let mut words: Vec<&str> = command.split(' ').collect();
         if ["apply", "diff"].contains(&words[0]) {
             words.extend(["-f", self.folder.to_str().unwrap()]);

@@ -1,7 +1,9 @@
 //! An edit keeps state, positions, pending outputs and alarms, or says what it loses.
 
+mod comparisons;
 mod feed;
 mod group;
+mod ids;
 mod losses;
 mod model;
 mod positions;

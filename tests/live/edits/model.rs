@@ -5,6 +5,7 @@
 
 use super::feed::{Feed, METERS, READING, Source, pulses};
 use super::group::{Outputs, mqtt_connector};
+use serde_json::Value;
 use std::collections::BTreeMap;
 
 /// The longest `out_of_order` and window together, in readings.
@@ -23,6 +24,19 @@ pub struct Revision {
     pub idle: u64,
     pub window: u64,
     pub has_totals: bool,
+    /// The pulses from which a reading starts a sequence are this plus 1.
+    pub step: u64,
+    /// These end half a minute later, so that no reading is on a deadline.
+    pub within: u64,
+    pub join_window: u64,
+    pub gap: u64,
+    pub ttl: u64,
+    /// Whether the windows follow a `.select` that leaves their values alone.
+    pub has_select: bool,
+    /// Whether the windows sum pulses in another unit.
+    pub is_scaled: bool,
+    /// Whether its worker was killed, so that outputs may repeat.
+    pub was_killed: bool,
     /// A reading that was sent after this revision had begun to read.
     pub running_at: u64,
 }
@@ -39,6 +53,14 @@ impl Revision {
         let watermark =
             if settings.is_empty() { String::new() } else { format!(".watermark({})", settings.join(", ")) };
         let comment = if self.has_totals { "" } else { "# " };
+        let select = match (self.is_scaled, self.has_select) {
+            (true, _) => ".select(meter, seq, pulses: 1000 * pulses)",
+            (_, true) => ".select(doubled: 2 * pulses, seq, pulses, meter)",
+            _ => "",
+        };
+        let step = self.step + 1;
+        let [within, join_window, gap, ttl] =
+            [self.within, self.join_window, self.gap, self.ttl].map(|minutes| format!("{}s", 60 * minutes + 30));
         format!(
             r#"{source}
 {sink}
@@ -46,12 +68,26 @@ impl Revision {
 stream In{s} = Reading {from}
 stream Counts{s} = In{s} .partition_by(meter) .remember(n: (prev(n) ?? 0) + 1)
     .emit(meter, seq, n, revision: {number}) {to}
-stream Windows{s} = In{s} {watermark} .where(meter == "a" and pulses >= {min_pulses}) .partition_by(meter)
+stream Windows{s} = In{s} {watermark} .where(meter == "a" and pulses >= {min_pulses}) {select} .partition_by(meter)
     .window({window}m) .aggregate(newest: max(seq), windowed: sum(pulses)) .emit(seq: newest, windowed) {to}
 stream Trailing{s} = In{s} {watermark} .where(meter == "a") .partition_by(meter)
     .remember(trailing: sum(pulses, over: {TRAILING_MINUTES}m)) .emit(seq, trailing) {to}
 {comment}stream Totals{s} = In{s} .where(meter == "a") .remember(total: (prev(total) ?? 0) + pulses) .emit(seq, total) {to}
-"#
+stream Main{s} = In{s} .where(meter == "a")
+stream Clock{s} = Main{s} .window(1m) .aggregate(newest: max(seq)) .emit(seq: newest + 1, reached_by: {number}) {to}
+stream Overdue{s} = Main{s} where pulses > {step} as first -> not Main{s} where pulses == 1 .within({within})
+    .emit(seq: first.seq, overdue: {minutes}) {to}
+stream Peaks{s} = Main{s} where pulses > {step} as first -> Main{s} where pulses == 10 as peak .within({within})
+    .emit(seq: peak.seq, started: first.seq) {to}
+stream Low{s} = Main{s} .where(pulses <= 2)
+stream High{s} = Main{s} .where(pulses >= 6)
+stream Pairs{s} = join(Low{s} as low, High{s} as high) .on(low.meter == high.meter) .window({join_window})
+    .emit(seq: max(low.seq, high.seq), partner: min(low.seq, high.seq)) {to}
+stream Sessions{s} = High{s} .partition_by(meter) .window(session: {gap}) .aggregate(opened: min(seq), newest: max(seq))
+    .emit(seq: newest, opened) {to}
+stream Recent{s} = High{s} .partition_by(meter) .remember(previous: prev(seq) ?? 0) .ttl({ttl}) .emit(seq, previous) {to}
+"#,
+            minutes = self.within
         )
     }
 
@@ -62,7 +98,67 @@ stream Trailing{s} = In{s} {watermark} .where(meter == "a") .partition_by(meter)
 
 /// Returns the number, count and revision of each reading of a meter that was read.
 fn counts(outputs: &Outputs, meter: &str) -> Vec<[u64; 3]> {
-    outputs.rows(["seq", "n", "revision"], |result| result["meter"] == meter)
+    outputs.distinct_rows(["seq", "n", "revision"], |result| result["meter"] == meter)
+}
+
+/// The results of the streams whose durations are edited.
+#[derive(Default)]
+struct Deadlines {
+    /// The first readings of the open runs.
+    absences: Vec<u64>,
+    rises: Vec<u64>,
+    /// The readings that the join holds.
+    held: Vec<u64>,
+    /// The first and the last reading of the open session.
+    session: Option<[u64; 2]>,
+    remembered: Option<u64>,
+    /// By the field that identifies them.
+    results: BTreeMap<&'static str, Vec<[u64; 2]>>,
+}
+
+impl Deadlines {
+    /// `revision` has read the reading, and under `clocked` the watermark has reached it. That is later if another meter lags.
+    /// Sequences wait for the watermark. The others take a reading at once, and keep what the watermark has not expired.
+    fn read(&mut self, seq: u64, revision: &Revision, clocked: &Revision) {
+        let Deadlines { absences, rises, held, session, remembered, results } = self;
+        let mut emit = |field, result| results.entry(field).or_default().push(result);
+        for first in absences.extract_if(.., |first| seq - *first > clocked.within) {
+            emit("overdue", [first, clocked.within]);
+        }
+        rises.retain(|first| seq - first <= clocked.within);
+        held.retain(|earlier| seq - earlier <= revision.join_window.max(clocked.join_window));
+        if let Some([opened, newest]) = session.take_if(|[_, newest]| seq - *newest > revision.gap.max(clocked.gap)) {
+            emit("opened", [newest, opened]);
+        }
+        remembered.take_if(|earlier| seq - *earlier > revision.ttl.max(clocked.ttl));
+
+        match pulses(seq) {
+            1 => absences.clear(),
+            10 => rises.drain(..).for_each(|first| emit("started", [seq, first])),
+            _ => {}
+        }
+        if pulses(seq) > revision.step + 1 {
+            absences.push(seq);
+            rises.push(seq);
+        }
+        let is_high = |seq| pulses(seq) >= 6;
+        if is_high(seq) || pulses(seq) <= 2 {
+            for partner in held
+                .iter()
+                .filter(|earlier| is_high(**earlier) != is_high(seq) && seq - **earlier <= revision.join_window)
+            {
+                emit("partner", [seq, *partner]);
+            }
+            held.push(seq);
+        }
+        if is_high(seq) {
+            session.get_or_insert([seq; 2])[1] = seq;
+            emit(
+                "previous",
+                [seq, remembered.replace(seq).filter(|earlier| seq - earlier <= revision.ttl).unwrap_or(0)],
+            );
+        }
+    }
 }
 
 /// Checks that a meter is read once and in order while revisions match it, and that it begins as `start:` says.
@@ -96,8 +192,13 @@ pub fn check_results(revisions: &[Revision], outputs: &Outputs, last: u64) {
     let mut trailing = Vec::new();
     let mut totals = Vec::new();
     let mut total = 0;
+    let mut deadlines = Deadlines::default();
+    outputs.wait_for(|result| result["reached_by"].is_u64() && result["seq"] == last + MAX_DELAY);
+    let reached_by = outputs.distinct_rows(["seq", "reached_by"], |result| result["reached_by"].is_u64());
+    let reached_by = BTreeMap::from_iter(reached_by.into_iter().map(|[seq, number]| (seq, number)));
     for [seq, _, number] in counts(outputs, "a") {
         let revision = &revisions[number as usize];
+        deadlines.read(seq, revision, reached_by.get(&seq).map_or(revision, |number| &revisions[*number as usize]));
         if pulses(seq) >= revision.min_pulses {
             let window = windows.entry(seq / revision.window).or_insert([0, 0]);
             *window = [seq, window[1] + pulses(seq)];
@@ -108,21 +209,32 @@ pub fn check_results(revisions: &[Revision], outputs: &Outputs, last: u64) {
             totals.push([seq, total]);
         }
     }
-    for (field, mut expected) in
-        [("windowed", windows.into_values().collect()), ("trailing", trailing), ("total", totals)]
-    {
+    let mut all = deadlines.results;
+    all.extend([("windowed", windows.into_values().collect()), ("trailing", trailing), ("total", totals)]);
+    for field in ["windowed", "trailing", "total", "overdue", "started", "partner", "opened", "previous"] {
+        let mut expected = all.remove(field).unwrap_or_default();
         expected.retain(|[seq, _]| *seq <= last);
-        if let Some([seq, _]) = expected.last() {
-            outputs.wait_for(|result| result[field].is_u64() && result["seq"].as_u64() >= Some(*seq));
+        if let Some([seq, value]) = expected.last() {
+            let arrived = |result: &Value| Some([result["seq"].as_u64()?, result[field].as_u64()?]);
+            outputs.wait_for(|result| arrived(result).is_some_and(|row| row[0] > *seq || row == [*seq, *value]));
         }
-        let actual =
-            outputs.rows(["seq", field], |result| result[field].is_u64() && result["seq"].as_u64() <= Some(last));
+        let actual = outputs
+            .distinct_rows(["seq", field], |result| result[field].is_u64() && result["seq"].as_u64() <= Some(last));
         for index in 0..=expected.len() {
-            assert_eq!(actual.get(index), expected.get(index), "[seq, {field}]");
+            let near = Vec::from_iter(actual.iter().skip(index.saturating_sub(5)).take(10));
+            assert_eq!(actual.get(index), expected.get(index), "[seq, {field}] number {index}, in {near:?}");
         }
     }
+    let mut payloads = BTreeMap::new();
     for seen in outputs.0.seen() {
+        let earlier = payloads.insert(seen.id.clone(), seen.json());
+        assert!(
+            earlier.as_ref().is_none_or(|earlier| *earlier == seen.json()),
+            "{earlier:?} has the id of {}",
+            seen.json()
+        );
         if let Some(number) = seen.json()["revision"].as_u64() {
+            assert!(earlier.is_none() || revisions[number as usize].was_killed, "{earlier:?} is repeated");
             assert_eq!(*seen.topic, format!("out/{}", revisions[number as usize].sink_topic));
         }
     }

@@ -1,4 +1,4 @@
-//! Random edits under traffic. Either the results are exact, or `diff` names a loss and `--keep-state` refuses.
+//! Random edits and kills under traffic. Either the results are exact, or `diff` names a loss and `--keep-state` refuses.
 
 use super::feed::{Feed, Source, Transport};
 use super::group::Group;
@@ -20,10 +20,20 @@ enum Edit {
     /// Adds or removes a stateful stream.
     Totals,
     Window,
+    /// The condition of a sequence's first step.
+    Step,
+    Within,
+    JoinWindow,
+    Gap,
+    Ttl,
+    /// Adds or removes a `.select` before the windows.
+    Select,
+    /// Multiplies the values of the windows.
+    Unit,
 }
 
 /// A seed makes all of these in a random order. `tests/long/parts.sh` relies on their number.
-const EDITS: [Edit; 15] = {
+const EDITS: [Edit; 25] = {
     use Edit::*;
     [
         SourceName,
@@ -41,6 +51,16 @@ const EDITS: [Edit; 15] = {
         Totals,
         Totals,
         Window,
+        Step,
+        Within,
+        Within,
+        JoinWindow,
+        JoinWindow,
+        Gap,
+        Ttl,
+        Ttl,
+        Select,
+        Unit,
     ]
 };
 const STARTS: [Option<&str>; 3] = [None, Some("earliest"), Some("latest")];
@@ -63,6 +83,13 @@ impl Edit {
             Edit::Sink => (revision.sink_name, revision.sink_topic) = random.pick(&[(0, 1), (1, 0), (1, 1)]),
             Edit::Totals => revision.has_totals ^= true,
             Edit::Window => revision.window += 1,
+            Edit::Step => revision.step = other(revision.step),
+            Edit::Within => revision.within = other(revision.within),
+            Edit::JoinWindow => revision.join_window = other(revision.join_window),
+            Edit::Gap => revision.gap = other(revision.gap),
+            Edit::Ttl => revision.ttl = other(revision.ttl),
+            Edit::Select => revision.has_select ^= true,
+            Edit::Unit => revision.is_scaled = true,
         }
         revision
     }
@@ -73,13 +100,13 @@ impl Edit {
             Edit::SourceAlias => None,
             Edit::Scope if !edited.source.is_wide => None,
             Edit::Totals => Some(!edited.has_totals),
-            _ => Some(self == Edit::Window),
+            _ => Some([Edit::Window, Edit::Unit].contains(&self)),
         }
     }
 }
 
 struct Case<'c> {
-    group: &'c Group,
+    group: &'c mut Group,
     feed: &'c Feed,
     random: Random,
     revisions: Vec<Revision>,
@@ -99,7 +126,9 @@ impl Case<'_> {
             while let Some(edit) = self.random.take(&mut edits) {
                 println!("after reading {}: {edit:?}, paused: {is_paused}", self.feed.sent());
                 self.edit(edit);
-                if !is_paused || edit == Edit::Scope || self.random.percent(60) {
+                // The results do not show the durations of a revision that has read nothing, although those apply at once.
+                let must_read = [Edit::Scope, Edit::Within, Edit::JoinWindow, Edit::Ttl].contains(&edit);
+                if !is_paused || must_read || self.random.percent(60) {
                     break;
                 }
             }
@@ -107,7 +136,18 @@ impl Case<'_> {
                 self.group.succeeds("resume plant --wait");
             }
             self.catch_up();
+            if self.random.once_in(3) {
+                self.kill();
+            }
         }
+    }
+
+    fn kill(&mut self) {
+        println!("after reading {}: the worker is killed", self.feed.sent());
+        self.revisions.last_mut().unwrap().was_killed = true;
+        self.group.cluster.workers[0].kill();
+        self.group.cluster.workers[0].launch();
+        self.catch_up();
     }
 
     fn edit(&mut self, edit: Edit) {
@@ -125,7 +165,7 @@ impl Case<'_> {
             }
         }
         self.group.succeeds(if is_loss { "apply --no-keep-state --wait" } else { "apply --wait" });
-        self.revisions.push(edited);
+        self.revisions.push(Revision { was_killed: false, ..edited });
     }
 
     /// Waits until the last revision has read a new reading of each of its meters.
@@ -135,7 +175,9 @@ impl Case<'_> {
         outputs.wait_for(|result| result["revision"] == number);
         // The next reading may be on its way already.
         let seq = self.feed.sent() + 2;
-        self.revisions[number].running_at = seq;
+        if !self.revisions[number].was_killed {
+            self.revisions[number].running_at = seq;
+        }
         for meter in self.revisions[number].meters() {
             outputs.wait_for(|result| result["meter"] == *meter && result["seq"].as_u64() >= Some(seq));
         }
@@ -147,17 +189,20 @@ pub fn random_edits_are_exact_or_refused(transport: Transport) {
     for seed in seeds(0..1, "RAROG_EDIT_SEEDS") {
         println!("RAROG_SEED={seed} ./test random_edits_are_exact_or_refused");
         let mut random = Random::scrambled(4 * seed + transport as u64);
-        let group = Group::start();
+        let mut group = Group::start();
         let feed = Feed::start(transport, &group.cluster.broker);
         let source = Source { is_wide: random.once_in(4), start: random.pick(&STARTS), ..Source::default() };
-        let first = Revision { source, window: 5, idle: random.below_u64(2), ..Revision::default() };
+        let [step, within, join_window, gap, ttl] = [(); 5].map(|()| 1 + random.below_u64(8));
+        let idle = random.below_u64(2);
+        let first = Revision { source, window: 5, idle, step, within, join_window, gap, ttl, ..Revision::default() };
         group.deploy(&first.text(0, &feed, group.cluster.broker.port()));
-        let mut case = Case { group: &group, feed: &feed, random, revisions: vec![first] };
+        let mut case = Case { group: &mut group, feed: &feed, random, revisions: vec![first] };
         feed.under_traffic(|| case.run());
+        let revisions = case.revisions;
         let last = feed.sent();
         feed.send(MAX_DELAY as usize);
         group.outputs.wait_for(|result| result["meter"] == "a" && result["seq"] == feed.sent());
-        check_input(&case.revisions, &feed, &group.outputs);
-        check_results(&case.revisions, &group.outputs, last);
+        check_input(&revisions, &feed, &group.outputs);
+        check_results(&revisions, &group.outputs, last);
     }
 }

@@ -53,6 +53,37 @@ fn edit_trial_deploy_and_explain() {
     assert_eq!([trial, viewer.get("/ui/editor")].map(|response| response.expect("it answers").status), [403, 403]);
 }
 
+#[needs(Axe, Chromium, Mosquitto)]
+#[test]
+fn compares_with_the_deployed_program() {
+    let cluster = plant::cluster(1, false);
+    let folder = Scratch::new("past");
+    let reading =
+        |celsius| format!("{}\n", json!({"timestamp": "2026-01-31T08:00:00Z", "sensor": MARKUP, "celsius": celsius}));
+    let file = folder.file("readings.jsonl", [60, 80].map(reading).concat());
+    let program = |limit: u32| {
+        format!(
+            "connector log = file(path: {file:?}, follow: true)\nstream Hot = Reading .from(log) .where(celsius > {limit}) .emit(sensor)"
+        )
+    };
+    let operator = Rest { key: Some(OPERATOR.into()), ..cluster.coordinator(0) };
+    let deployed = operator.put("/api/v1/cluster/pipelines/kitchen/hot/program", &json!({"source": program(70)}));
+    assert_eq!(deployed.expect("it answers").status, 201);
+    let browser = Browser::start();
+    browser.open(&format!("http://127.0.0.1:{}/ui/editor", cluster.coordinators[0].port));
+    browser.fill("#key", &format!("{OPERATOR}{ENTER}"));
+    browser.wait_for("#counts", "2 events in");
+    for (field, text) in [("#source", &*program(50)), ("#group", "kitchen"), ("#name", "hot"), ("#since", "2026-01-01")]
+    {
+        browser.fill(field, text);
+    }
+    // The driver follows only this tab.
+    browser.evaluate("compare.removeAttribute('formtarget')");
+    browser.click("#compare");
+    assert!(browser.wait_for("#comparison", "1 before, 2 now: 1 new, 0 gone").contains(MARKUP));
+    audit(&browser);
+}
+
 fn write_and_try(browser: &Browser, broker: &Broker) {
     let head = format!(
         "connector plant = mqtt(host: \"127.0.0.1\", port: {})\nevent Reading:\n    sensor: str\n    celsius: float\n\

@@ -42,6 +42,7 @@ pub fn routes() -> Router<Arc<Ui>> {
         .route(urls::CONNECTORS, get(connectors::page))
         .route(urls::TABLES, get(tables::page))
         .route(urls::EDITOR, get(editor::page).post(editor::submit))
+        .route(urls::COMPARISON, get(editor::past::page).post(editor::past::cancel))
         .route("/ui/editor/analysis", post(editor::analysis))
         .route("/ui/editor/capture", post(editor::capture::follow))
         .route("/ui/editor/trial", post(editor::trial))

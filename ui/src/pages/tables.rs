@@ -130,7 +130,7 @@ async fn rows(visit: &Visit, table: &TableSummary, filter: &RowFilter) -> Region
     let record = |row: Map<String, Value>| {
         let mut data: IndexMap<String, Value> = row.into_iter().collect();
         data.sort_by_cached_key(|field, _| declared.iter().position(|known| *known == field).unwrap_or(usize::MAX));
-        ShownRecord { why: None, timestamp: None, data }
+        ShownRecord { why: None, revision: None, timestamp: None, data }
     };
     let mut rows: Vec<ShownRecord> = found.rows.into_iter().map(record).collect();
     sorting.apply(&mut rows);

@@ -25,6 +25,9 @@ pub struct ShownRecord {
     /// The "Why?" link or button.
     #[serde(skip)]
     pub why: Option<Html>,
+    /// The revision that has produced a result.
+    #[serde(skip)]
+    pub revision: Option<u64>,
 }
 
 impl ShownRecord {
@@ -84,6 +87,7 @@ pub fn table(name: &str, records: &[ShownRecord], sorting: Option<&Sorting>) -> 
     let columns: Vec<&String> = fields.iter().take(COLUMNS).copied().collect();
     let has_times = records.iter().any(|record| record.timestamp.is_some());
     let has_why = records.iter().any(|record| record.why.is_some());
+    let has_revisions = records.iter().any(|record| record.revision.is_some());
     let is_number = |field: &String| records.iter().any(|record| record.data.get(field).is_some_and(Value::is_number));
     let others = |record: &ShownRecord| {
         let others = record.data.iter().filter(|(field, _)| !columns.contains(field));
@@ -99,12 +103,14 @@ pub fn table(name: &str, records: &[ShownRecord], sorting: Option<&Sorting>) -> 
         table.records {
             thead { tr {
                 @if has_why { th scope="col" { "origin" } }
+                @if has_revisions { th.number scope="col" { "revision" } }
                 @if has_times { (heading(EVENT_TIME, false)) }
                 @for field in &columns { (heading(field, is_number(field))) }
                 @if fields.len() > COLUMNS { th scope="col" { "other fields" } }
             } }
             tbody { @for record in records { tr {
                 @if has_why { td.why { @if let Some(why) = &record.why { (why) } } }
+                @if has_revisions { td.number { @if let Some(revision) = record.revision { (revision) } } }
                 @if has_times { td { (parts::time_or_text(record.timestamp.as_deref().unwrap_or_default())) } }
                 @for field in &columns { (cell(record.data.get(*field))) }
                 @if fields.len() > COLUMNS { (cell(Some(&others(record)))) }

@@ -67,7 +67,7 @@ pub struct ValueChart<'r> {
 }
 
 /// Renders the charts of `results`. Each shows the keys with the highest latest values, of those that contain `wanted`.
-pub fn charts(results: &[ShownRecord], key_fields: &[String], wanted: &str) -> Html {
+pub fn charts(results: &[ShownRecord], key_fields: &[String], wanted: &str, marks: &[ChartMark]) -> Html {
     let key_fields: Vec<&String> =
         if key_fields.is_empty() { label_field(results) } else { key_fields.iter().collect() };
     let mut by_key: BTreeMap<String, Vec<&ShownRecord>> = BTreeMap::new();
@@ -90,7 +90,7 @@ pub fn charts(results: &[ShownRecord], key_fields: &[String], wanted: &str) -> H
         let latest = |line: &ValueLine| line.points[line.points.len() - 1].1;
         lines.sort_by(|a, b| latest(b).total_cmp(&latest(a)));
         lines.truncate(LINES);
-        ValueChart { title: field, by: &by, lines, limits: Vec::new(), marks: &[], height: HEIGHT }.figure()
+        ValueChart { title: field, by: &by, lines, limits: Vec::new(), marks, height: HEIGHT }.figure()
     };
     html! {
         @if !fields.is_empty() {

@@ -160,7 +160,7 @@ pub struct ResultQuery {
     pub limit: Option<usize>,
 }
 
-/// The most recent outputs of a pipeline in its current placement.
+/// The most recent outputs of a pipeline on its current worker, also those from before an edit.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct LatestResults {
     pub streams: Vec<StreamResults>,
@@ -181,4 +181,18 @@ pub struct StreamResults {
     /// The fields of the outputs that hold the stream's partition key.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub key: Vec<String>,
+    /// For each output, the revision that has produced it. Empty for `rarog run`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub revisions: Vec<u64>,
+    /// The numbers of outputs of the latest revisions, oldest first. Empty for `rarog run`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub counts: Vec<RevisionCount>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct RevisionCount {
+    pub revision: u64,
+    /// When it started on this worker.
+    pub since: Moment,
+    pub results: u64,
 }

@@ -9,6 +9,7 @@
 mod alarms;
 mod checkpoints;
 mod common;
+mod comparisons;
 mod connectors;
 mod editor;
 mod events;
@@ -34,6 +35,7 @@ mod workers;
 pub use alarms::*;
 pub use checkpoints::*;
 pub use common::*;
+pub use comparisons::*;
 pub use connectors::*;
 pub use editor::*;
 pub use events::*;

@@ -10,6 +10,7 @@
 mod alarms;
 mod audit;
 pub mod autoscaler;
+mod comparisons;
 mod connectors;
 mod event_router;
 mod flows;

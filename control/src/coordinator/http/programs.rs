@@ -2,7 +2,8 @@
 
 use super::groups::deploy;
 use super::reported_problems::held;
-use super::{RestState, losses, ok};
+use super::{RestContext, RestState, losses, ok};
+use crate::compile::CompiledProgram;
 use crate::coordinator::limits::check_group;
 use axum::Json;
 use axum::extract::State;
@@ -23,6 +24,7 @@ use rarog_model::group_request::{GroupRequest, PipelineRequest};
 use rarog_model::spec::PipelineSpec;
 use rarog_model::state::ClusterState;
 use similar::TextDiff;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// After this time, the diff is still correct but no longer minimal.
@@ -70,6 +72,18 @@ fn updated(
     (request, revision, before)
 }
 
+/// Compiles the program of a pipeline as for a deployment.
+pub(super) fn admit(
+    rest: &RestContext,
+    state: &ClusterState,
+    name: &str,
+    source: &str,
+) -> Result<Arc<CompiledProgram>, ApiError> {
+    let named = |problem: DiagnosticView| (name.to_string(), problem);
+    let program = rest.compiler.admit(&source.into(), &state.connectors);
+    program.map_err(|problems| ApiError::diagnostics(&problems.into_iter().map(named).collect::<Vec<_>>()))
+}
+
 pub(super) async fn changes(
     State(rest): RestState,
     PathParams((group, name)): PathParams<(String, String)>,
@@ -78,9 +92,7 @@ pub(super) async fn changes(
     let state = rest.read().await;
     let (request, revision, before) = updated(&state, group, name.clone(), &update.source);
     check_group(&request.spec()).map_err(ApiError::invalid)?;
-    let named = |problem: DiagnosticView| (name.clone(), problem);
-    let new = rest.compiler.admit(&update.source.as_str().into(), &state.connectors);
-    let new = new.map_err(|problems| ApiError::diagnostics(&problems.into_iter().map(named).collect::<Vec<_>>()))?;
+    let new = admit(&rest, &state, &name, &update.source)?;
     let old = before.as_ref().and_then(|before| rest.compiler.compile(&before.source, &state.connectors).ok());
     let old = old.map(|old| old.plan.clone()).unwrap_or_default();
     let old_source = before.as_ref().map_or("", |before| &before.source);
@@ -110,7 +122,7 @@ pub(super) async fn update(
     deploy(&rest, state, request, options.into()).await
 }
 
-fn check_size(source: &str) -> Result<(), ApiError> {
+pub(super) fn check_size(source: &str) -> Result<(), ApiError> {
     if source.len() > PROGRAM_BYTES { Err(ApiError::too_large("the program", PROGRAM_BYTES, "bytes")) } else { Ok(()) }
 }
 

@@ -3,8 +3,8 @@
 //! Reading requires the viewer role, changing what runs the operator role, and deleting the admin role.
 
 use super::{
-    RestContext, alarms, audit, connectors, flows, groups, health, history, inject, letters, logs, members, metrics,
-    migrations, programs, raft, rescale, states, summary, tables, topology, workers,
+    RestContext, alarms, audit, comparisons, connectors, flows, groups, health, history, inject, letters, logs,
+    members, metrics, migrations, programs, raft, rescale, states, summary, tables, topology, workers,
 };
 use rarog_api::auth::Access::Open;
 use rarog_api::auth::Role::{Admin, Operator, Viewer};
@@ -221,6 +221,19 @@ fn pipeline_routes() -> Routes {
             .summary("Show what a new program would change, and which state it would keep")
             .body::<types::ProgramUpdate>()
             .json_response::<types::ProgramChanges>(200),
+        post("/pipelines/{group}/{pipeline}/comparisons", Operator, comparisons::start)
+            .summary("Start to compare a new program with the deployed one, on the past of their sources")
+            .body::<types::ComparisonRequest>()
+            .json_response::<types::Comparison>(202)
+            .errors(&[409, 502]),
+        get("/workers/{id}/comparisons/{comparison}", Operator, comparisons::show_or_cancel)
+            .summary("Get the progress or the report of a comparison")
+            .json_response::<types::Comparison>(200)
+            .errors(&[404, 502]),
+        delete("/workers/{id}/comparisons/{comparison}", Operator, comparisons::show_or_cancel)
+            .summary("Cancel a comparison")
+            .json_response::<types::Comparison>(200)
+            .errors(&[404, 502]),
         put("/pipelines/{group}/{pipeline}/program", Operator, programs::update)
             .summary("Deploy the program of one pipeline; the rest of its group is unchanged")
             .query::<types::EditOptions>()

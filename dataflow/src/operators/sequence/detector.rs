@@ -121,6 +121,7 @@ pub struct SequenceDetector {
     pub(super) consumed: u64,
     /// The cause of the last match, and its index among the matches with that cause.
     ordinal: (Arrival, u64),
+    /// Set for each chunk, because an operator can be restored before its run is known.
     pub(super) has_ids: bool,
     /// The matches since the last chunk that end with the same record as an earlier one.
     overlapping: u64,
@@ -184,7 +185,7 @@ impl SequenceDetector {
             event: 0,
             consumed: 0,
             ordinal: (Arrival::default(), 0),
-            has_ids: context.has_ids(),
+            has_ids: false,
             overlapping: 0,
             input_end: FOREVER,
             assumed: 0,

@@ -205,6 +205,7 @@ impl Operator for Sequence {
         context: &OperatorContext,
     ) -> Option<Rows> {
         self.detector.items.chunk = chunk.seq;
+        self.detector.has_ids = context.has_ids();
         self.detector.gaps.clone_from(progress.gaps);
         self.detector.merge_deadlines(progress.last());
         let mut batches = Vec::new();

@@ -42,6 +42,19 @@ pub(super) fn any_of(definitions: impl IntoIterator<Item = Definition>) -> Defin
     }
 }
 
+pub(super) fn is_condition(expr: &Expr) -> bool {
+    use BinOp::{Eq, Ge, Gt, Le, Lt, Ne};
+    matches!(
+        expr,
+        Expr::And(..)
+            | Expr::Or(..)
+            | Expr::In(..)
+            | Expr::IsNull(_)
+            | Expr::Unary(UnOp::Not, _)
+            | Expr::Binary(Eq | Ne | Lt | Le | Gt | Ge, ..)
+    )
+}
+
 /// Returns whether an expression tests a condition, or reads the state of a `.remember`.
 fn tests_or_remembers(remember: &Remember, expr: &Expr) -> bool {
     let found = Cell::new(false);
@@ -49,10 +62,8 @@ fn tests_or_remembers(remember: &Remember, expr: &Expr) -> bool {
         found.set(match part {
             _ if found.get() => true,
             Expr::Of(Remember::ITEMS, item) => tests_or_remembers(remember, &remember.items[*item as usize].1),
-            Expr::Of(..) | Expr::If(..) | Expr::And(..) | Expr::Or(..) | Expr::In(..) | Expr::IsNull(_) => true,
-            Expr::Unary(UnOp::Not, _) => true,
-            Expr::Binary(BinOp::Eq | BinOp::Ne | BinOp::Lt | BinOp::Le | BinOp::Gt | BinOp::Ge, ..) => true,
-            _ => false,
+            Expr::Of(..) | Expr::If(..) => true,
+            _ => is_condition(part),
         });
         None
     });

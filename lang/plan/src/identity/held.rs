@@ -1,12 +1,14 @@
 //! Describes what each kind of operator holds.
 
-use super::definitions::{Definitions, steps};
+use super::definitions::{Definitions, is_condition, steps};
 use super::needs::{self, FieldNeed, calls_of};
 use super::{Definition, HeldField, HeldValue, StateIdentity, define};
 use crate::describe::{ExprNames, input_layout};
 use crate::plan::{
     Aggregate, Expr, Join, LookupWait, Node, NodeId, Op, Reach, Remember, Sequence, SequenceSummary, Window,
 };
+use crate::value::Type;
+use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -127,7 +129,7 @@ fn add_accumulators(identity: &mut StateIdentity, known: &Definitions, node: &No
     let (calls, accumulators) = aggregate.accumulators();
     for call in calls {
         let definition = define!(call.function.accumulator(), known.all_over(node, 0, &call.argument));
-        identity.values.push(HeldValue { definition, text: names.aggregate_call(call), reach: None });
+        identity.values.push(HeldValue::new(definition, names.aggregate_call(call)));
     }
     for (column, item) in known.layout(node).columns.iter().zip(&aggregate.items) {
         let read = BTreeSet::from_iter(calls_of(item).into_iter().map(|call| accumulators[call]));
@@ -144,15 +146,48 @@ fn remembered(known: &Definitions, node: &Node, remember: &Remember) -> Vec<Held
     let mut values = Vec::new();
     for argument in &remember.previous {
         let definition = define!("prev", known.remembered(node, remember, argument));
-        values.push(HeldValue { definition, text: format!("prev({})", names.expr(argument)), reach: None });
+        let inputs = variable_inputs(known, node, remember, argument);
+        values.push(HeldValue { inputs, ..HeldValue::new(definition, format!("prev({})", names.expr(argument))) });
     }
     for argument in remember.retained() {
         let definition = define!("over", argument.as_ref().map(|argument| known.remembered(node, remember, argument)));
         let calls = Vec::from_iter(remember.trailing.iter().filter(|of| of.call.argument == *argument));
         let text = Vec::from_iter(calls.iter().map(|call| names.trailing(call))).join(", ");
-        values.push(HeldValue { definition, text, reach: Some(Reach::of(calls)) });
+        let inputs = argument.iter().flat_map(|argument| variable_inputs(known, node, remember, argument)).collect();
+        values.push(HeldValue { definition, text, reach: Some(Reach::of(calls)), inputs });
     }
     values
+}
+
+/// Returns the input fields that an expression of a `.remember` gets through its items, apart from those in conditions.
+fn variable_inputs(
+    known: &Definitions,
+    node: &Node,
+    remember: &Remember,
+    expr: &Expr,
+) -> BTreeMap<Arc<str>, Definition> {
+    let columns = &known.layout(known.node(node.inputs[0])).columns;
+    let inputs = RefCell::new(BTreeMap::new());
+    let items = RefCell::new(BTreeSet::new());
+    let visit = |expr: &Expr, is_item: bool| {
+        expr.map(&|part| {
+            match *part {
+                Expr::Of(Remember::ITEMS, item) => _ = items.borrow_mut().insert(item),
+                Expr::Column(column) if is_item && columns[column as usize].ty != Type::Bool => {
+                    let definition = known.over(node, 0, part);
+                    inputs.borrow_mut().insert(columns[column as usize].name.clone(), definition);
+                }
+                _ => {}
+            }
+            is_condition(part).then(|| part.clone())
+        })
+    };
+    visit(expr, false);
+    // An item reads only earlier ones.
+    while let Some(item) = { items.borrow_mut().pop_last() } {
+        visit(&remember.items[item as usize].1, true);
+    }
+    inputs.into_inner()
 }
 
 /// Returns all columns of an input. Those beyond `needs` are unused.

@@ -155,7 +155,7 @@ impl StateIdentity {
         // Two calls can have one definition, as those of a field and of its alias do.
         let mut places: Vec<Option<u32>> = Vec::new();
         for value in &self.values {
-            let mut same = (0..).zip(&old.values).filter(|(_, old)| old.definition == value.definition);
+            let mut same = (0..).zip(&old.values).filter(|(_, old)| value.continues(old));
             places.push(same.find(|(place, _)| !places.contains(&Some(*place))).map(|(place, _)| place));
         }
         let added = || self.values.iter().zip(&places).filter(|(_, place)| place.is_none()).map(|(value, _)| value);
@@ -163,7 +163,7 @@ impl StateIdentity {
         for (_, value) in (0..).zip(&old.values).filter(|(place, _)| !places.contains(&Some(*place))) {
             if added().any(|new| new.text == value.text) {
                 redefined.push(format!("{} has another definition", value.text));
-            } else if self.values.iter().all(|new| new.definition != value.definition) {
+            } else if self.values.iter().all(|new| !new.continues(value)) {
                 heir.dropped.push(value.text.clone());
             }
         }

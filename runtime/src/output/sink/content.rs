@@ -63,8 +63,6 @@ impl OutputContent {
     }
 
     /// Returns the output of each row. A refused one holds the record as JSON.
-    ///
-    /// `id` gets a row with its JSON. Ids derive from that JSON, because a custom payload such as `ON` is not unique.
     pub fn outputs(
         &self,
         rows: &Rows,

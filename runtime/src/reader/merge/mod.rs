@@ -276,7 +276,7 @@ impl<S: ByteSource> FileMerge<S> {
             if self.by_time {
                 self.timer.set_times(&mut file.records);
             }
-            if let Some(period) = self.period {
+            if let Some(period) = &self.period {
                 // Records without a time have that of the one before, which is 0 at the start.
                 let is_untimed = !file.records.is_empty() && file.records.iter().all(|record| record.time == 0);
                 let warning = "records without a timestamp are in no period";

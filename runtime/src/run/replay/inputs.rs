@@ -112,6 +112,7 @@ impl FileInputs {
         let clock_mode = reader.as_ref().map_or(ClockMode::REPLAY, RecordingReader::clock_mode);
         let spill = RunSpill::new(self.spill.clone());
         let env = RunEnvironment {
+            has_ids: context.output.is_observed(),
             slice_rows: self.batch_rows,
             spill,
             fetchers: fetchers.into(),
@@ -127,6 +128,7 @@ impl FileInputs {
             cancel: self.cancel.clone(),
             dataset: self.dataset.clone(),
             places: self.places.clone(),
+            needs_causes: env.has_ids,
             ..from
         };
         let replay = match (reader, self.events.single()) {

@@ -15,6 +15,7 @@ pub mod stoppable;
 use self::bytes::{OpenBytes, ReplayBytes};
 use crate::checkpoint::{Checkpoints, FilePosition, InputPosition};
 use crate::intake::in_turn;
+use crate::output::delivery::causes::{self, SourceText};
 use crate::reader::dataset::Dataset;
 use crate::recording::{RecordingReader, starts_recording};
 use crate::support::error::InputError;
@@ -27,7 +28,9 @@ pub use merged::{InputFile, MergedInputs};
 use parking_lot::Mutex;
 pub use places::{RecordPlace, RecordPlaces};
 use rarog_dataflow::batch::Chunk;
-use rarog_dataflow::decode::{DecodedChunk, Decoder, TextChunk, TextSyntax, TimeCarryChain, batch_offset_after};
+use rarog_dataflow::decode::{
+    DecodedChunk, Decoder, RecordLines, TextChunk, TextSyntax, TimeCarryChain, batch_offset_after,
+};
 use rarog_dataflow::rt::{ChunkParts, Intake, PullResult};
 use rarog_dataflow::run::EmissionPace;
 use rarog_dataflow::state::files;
@@ -59,6 +62,7 @@ struct ReplayShared {
     reporter: Option<Reporter>,
     shown_to: Option<Reporter>,
     places: Option<Arc<RecordPlaces>>,
+    needs_causes: bool,
     /// Set if the file's batches are reordered.
     order: Option<Arc<BatchOrder>>,
     pace: Arc<EmissionPace>,
@@ -77,6 +81,7 @@ struct ReplayState {
     tables: TableFiles,
     source: ReplayInput,
     seq: u64,
+    recorded_chunks: u64,
     /// Whether the last chunk has been emitted.
     ended: bool,
     carry_chain: TimeCarryChain,
@@ -117,6 +122,7 @@ pub struct ReplayStart {
     pub event: Option<Arc<str>>,
     /// Receives the place of each record. The run must have one thread.
     pub places: Option<Arc<RecordPlaces>>,
+    pub needs_causes: bool,
 }
 
 enum ReplayInput {
@@ -205,6 +211,7 @@ impl Replay {
             tables,
             source,
             seq: chunk,
+            recorded_chunks: 0,
             ended: false,
             carry_chain: TimeCarryChain::starting_at(position.time),
             batch: position.batch,
@@ -223,6 +230,7 @@ impl Replay {
             reporter,
             shown_to,
             places: from.places,
+            needs_causes: from.needs_causes,
             order,
             pace,
             state: Mutex::new(state),
@@ -312,6 +320,8 @@ impl ReplayShared {
         let next = next.map(|mut decoded| {
             let chunk = &mut decoded.chunk;
             state.ended = chunk.end;
+            state.recorded_chunks += 1;
+            chunk.sender.causes = self.needs_causes.then(|| causes::of_fetch(state.recorded_chunks, 0));
             let is_due = |of: &&Arc<Checkpoints>| chunk.end || reader.is_resumable() && of.is_due();
             if let Some(checkpoints) = self.checkpoints.as_ref().filter(is_due) {
                 chunk.barrier = checkpoints.begin(chunk.seq, false);
@@ -409,8 +419,11 @@ impl ReplayShared {
             if let Some(order) = &inner.order {
                 order.restore_positions(&mut decoded);
             }
-            // These chunks bring their own buffers, so the pool would only grow.
-            if !matches!(part.syntax, TextSyntax::Mixed(_) | TextSyntax::Columns(_)) {
+            if inner.needs_causes {
+                let lines = RecordLines::new(part, &mut decoded);
+                decoded.chunk.sender.causes = Some(causes::of_text(SourceText { source: 0, lines }));
+            } else if !matches!(part.syntax, TextSyntax::Mixed(_) | TextSyntax::Columns(_)) {
+                // Those chunks bring their own buffers, so the pool would only grow.
                 inner.spare.lock().push(part.text);
             }
             drop(carry);

@@ -201,7 +201,7 @@ impl HistoryScan<'_> {
     fn merge<S: ByteSource>(&self, log: Arc<dyn Fn(&str) + Send + Sync>) -> FileMerge<S> {
         let mut merge =
             FileMerge::new(self.plan, Some(&self.history.route.subscriptions), Box::new(move |line| log(line)));
-        merge.period = self.period;
+        merge.period = self.period.clone();
         merge
     }
 

@@ -1,6 +1,6 @@
 //! Deploys the editor's program, after showing the diff and the effect on state.
 
-use super::EditorForm;
+use super::{EditorForm, past};
 use crate::live::RegionContent;
 use crate::parts::{self, Tone};
 use crate::rest::{PageError, RestClient};
@@ -13,9 +13,9 @@ use rarog_api::state_changes::{StateChange, StatefulOperator};
 use rarog_api::types::{GroupView, PipelineDetail, ProgramChanges, ProgramUpdate};
 use rarog_model::ids::Uuid;
 
-const CLUSTER: &str = "/api/v1/cluster";
+pub(super) const CLUSTER: &str = "/api/v1/cluster";
 
-fn segment(name: &str) -> String {
+pub(super) fn segment(name: &str) -> String {
     utf8_percent_encode(name.trim(), NON_ALPHANUMERIC).to_string()
 }
 
@@ -38,16 +38,15 @@ pub fn section(form: &EditorForm, review: Html) -> Html {
                 label for="name" { "Pipeline" } input #name name="name" value=(form.name) autocapitalize="off" spellcheck="false";
                 button #review name="do" value="review" formaction={ (urls::EDITOR) "#deployment" } { "Review changes" }
             }
+            (past::fields(form))
             div #changes { (review) }
         }
     }
 }
 
-fn path(form: &EditorForm) -> Result<String, PageError> {
+pub(super) fn pipeline_path(form: &EditorForm) -> Result<String, PageError> {
     match [&form.group, &form.name].map(|name| segment(name)) {
-        [group, name] if !group.is_empty() && !name.is_empty() => {
-            Ok(format!("{CLUSTER}/pipelines/{group}/{name}/program"))
-        }
+        [group, name] if !group.is_empty() && !name.is_empty() => Ok(format!("{CLUSTER}/pipelines/{group}/{name}")),
         _ => Err(PageError::new(StatusCode::BAD_REQUEST, "enter the names of the group and of the pipeline")),
     }
 }
@@ -58,7 +57,7 @@ fn fingerprint(form: &EditorForm) -> u32 {
 
 pub async fn review(rest: &RestClient, form: &EditorForm) -> RegionContent {
     let update = ProgramUpdate { source: form.source.clone(), revision: None };
-    let changes: ProgramChanges = rest.post(&format!("{}/changes", path(form)?), update).await?;
+    let changes: ProgramChanges = rest.post(&format!("{}/program/changes", pipeline_path(form)?), update).await?;
     if changes.diff.is_empty() {
         return Ok(parts::empty("This program is deployed already."));
     }
@@ -105,7 +104,7 @@ pub async fn deploy(rest: &RestClient, form: &EditorForm) -> Result<Redirect, Pa
         ));
     }
     let update = ProgramUpdate { source: form.source.clone(), revision: form.revision };
-    let path = format!("{}?keep_state={}", path(form)?, !form.accepts_loss);
+    let path = format!("{}/program?keep_state={}", pipeline_path(form)?, !form.accepts_loss);
     let group: GroupView = rest.send(Method::PUT, &path, update).await?;
     Ok(Redirect::to(&urls::with_query(urls::PIPELINES, [("filter", format!("{}/{}", group.name, form.name.trim()))])))
 }

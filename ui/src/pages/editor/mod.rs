@@ -8,6 +8,7 @@ mod comparison;
 mod deployment;
 mod file;
 mod outcome;
+pub mod past;
 
 use crate::access::Visit;
 use crate::frame::{self, Heading};
@@ -49,6 +50,7 @@ enum EditorAction {
     Capture,
     Download,
     Save,
+    Compare,
     Review,
     Deploy,
 }
@@ -78,6 +80,8 @@ struct EditorForm {
     file_checksum: Option<u32>,
     group: String,
     name: String,
+    /// The start of the period on which the program is compared with the deployed one.
+    since: String,
     /// The revision of the group, and the fingerprint of the form, when the changes were reviewed.
     revision: Option<u64>,
     reviewed: Option<u32>,
@@ -155,6 +159,7 @@ pub async fn submit(
         EditorAction::Capture => {
             notices.events = live::content_or_error(capture::capture(&visit.rest, &mut form).await)
         }
+        EditorAction::Compare => return Ok(past::start(&visit.rest, &form).await?.into_response()),
         EditorAction::Review => {
             notices.deployment = live::content_or_error(deployment::review(&visit.rest, &form).await)
         }

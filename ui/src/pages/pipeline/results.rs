@@ -4,10 +4,12 @@ use super::{PipelineVisit, why};
 use crate::live::{Region, RegionContent, SLOW};
 use crate::parts::records::{self, ShownRecord};
 use crate::parts::sorting::Sorting;
-use crate::parts::{self, value_chart};
+use crate::parts::value_chart::{self, ChartMark};
+use crate::parts::{self, chart};
 use crate::urls;
 use maud::{Html, html};
-use rarog_api::types::{LatestResults, MAX_RECENT_RESULTS, StreamResults};
+use rarog_api::types::{LatestResults, MAX_RECENT_RESULTS, Moment, StreamResults, TimelineKind};
+use rarog_api::units::counted;
 use serde::Deserialize;
 
 /// Maximum number of streams whose results are shown.
@@ -57,9 +59,13 @@ async fn results(of: PipelineVisit) -> RegionContent {
     streams.sort_by_key(|stream| stream.results.is_empty());
     let shown = |stream: &StreamResults| {
         let results: Vec<ShownRecord> = stream.results.iter().map(|line| ShownRecord::of(line)).collect();
-        let charts = value_chart::charts(&results, &stream.key, &choice.keys);
+        let edits = edits(stream, &results);
+        let (sign, class, _) = chart::sign(TimelineKind::Deployment);
+        let marks = Vec::from_iter(edits.iter().map(|(at, name)| ChartMark { at: *at, name, sign, class }));
+        let charts = value_chart::charts(&results, &stream.key, &choice.keys, &marks);
         let linked = |(index, result)| ShownRecord {
             why: stream.references.get(index).map(|reference: &String| why::link(of.id(), reference)),
+            revision: if stream.counts.len() > 1 { stream.revisions.get(index).copied() } else { None },
             ..result
         };
         let mut newest: Vec<_> =
@@ -71,8 +77,23 @@ async fn results(of: PipelineVisit) -> RegionContent {
         @if streams.is_empty() { (parts::empty("No results: the pipeline is not running, or no stream has an `.emit` or a `.to`.")) }
         @for stream in streams.iter().take(STREAMS) { div id={ "results-" (stream.stream) } {
             h3 { (stream.stream) }
+            @if stream.counts.len() > 1 {
+                p.detail { @for count in &stream.counts {
+                    "Revision " (count.revision) ": " (counted(count.results as usize, "result")) " from " (parts::time(count.since)) ". "
+                } }
+            }
             @if stream.results.is_empty() { (parts::empty("No results since the pipeline started on its current worker.")) } @else { (shown(stream)) }
         } }
         @if streams.len() > STREAMS { p { "And " (streams.len() - STREAMS) " more streams: select them in the graph." } }
     })
+}
+
+/// Returns the event time of the first result after each edit, and its revision.
+fn edits(stream: &StreamResults, results: &[ShownRecord]) -> Vec<(Moment, String)> {
+    let firsts =
+        stream.revisions.array_windows().zip(results.iter().skip(1)).filter(|([before, now], _)| before != now);
+    let mark = |([_, revision], first): (&[u64; 2], &ShownRecord)| {
+        Some((Moment::parse(first.timestamp.as_deref()?)?, format!("revision {revision}")))
+    };
+    firsts.filter_map(mark).collect()
 }

@@ -108,6 +108,7 @@ fn restore_differences(state: &mut StateIdentity, before: &Lineage, now: &Lineag
             definition: same.map_or_else(|| define!("unknown", id), |index| state.values[index].definition),
             text: text.clone(),
             reach: before.reaches.iter().find(|(other, _)| other == id).map(|(_, reach)| *reach),
+            inputs: Default::default(),
         }
     };
     state.values = before.accumulators.iter().map(value).collect();
