@@ -3,6 +3,7 @@
 use super::results::{EncodedResult, ResultPairs, Version};
 use parking_lot::{Condvar, Mutex};
 use rarog_api::types::{ComparedInput, ComparisonProgress, ComparisonReport, Moment};
+use rarog_connectors::connector::ConnectionState;
 use rarog_dataflow::encode::ResultEncoder;
 use rarog_dataflow::rt;
 use rarog_dataflow::run::{CompletedChunk, OutputRows};
@@ -11,6 +12,7 @@ use rarog_model::redaction::without_url_secrets;
 use rarog_runtime::output::dead_letters::DeadFile;
 use rarog_runtime::output::delivery::causes::unique;
 use rarog_runtime::output::results::{ResultFormat, ResultObserver};
+use rarog_runtime::pipeline::LivePipeline;
 use rarog_runtime::pipeline::on_files::FilePipeline;
 use rarog_runtime::run::replay::FileInputs;
 use rarog_runtime::run::report::RunContext;
@@ -22,8 +24,9 @@ use std::collections::BTreeSet;
 use std::error::Error;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::sync::mpsc::{self, Receiver, RecvTimeoutError};
 use std::thread;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 /// A program with more unpaired results waits while it is ahead in event time.
 const LEAD_RESULTS: usize = 1 << 16;
@@ -223,11 +226,38 @@ pub(super) fn on_past(
         };
         let unnamed = |error: String| error.strip_prefix("comparison: ").unwrap_or(&error).to_owned();
         let run = LiveRun::start(vec![program], context, settings).map_err(|error| unnamed(error.to_string()))?;
-        run.wait(context)?;
         let live = run.pipelines().next().expect("it has started").live();
+        let (running, ended) = mpsc::channel();
+        let limit = settings.options.connect_timeout.unwrap_or(Duration::MAX);
+        let (outcome, outage) = thread::scope(|scope| {
+            let watch = scope.spawn(|| long_outage(live, limit, ended).inspect(|_| context.stop.request()));
+            let outcome = run.wait(context);
+            drop(running);
+            (outcome, watch.join().ok().flatten())
+        });
+        outage.map_or(outcome.map_err(|error| error.to_string()), Err)?;
         match live.unusable_input() {
             Some(failure) => Err(failure.into()),
             None => Ok(ComparedInput { events_in: live.records(), dead_letters: live.dead_letters() }),
         }
     })
+}
+
+/// Returns once a source has been down for `limit`, or else with `None` when the run has `ended`.
+fn long_outage(live: &LivePipeline, limit: Duration, ended: Receiver<()>) -> Option<String> {
+    let mut connected_at = Instant::now();
+    while ended.recv_timeout(PROGRESS_INTERVAL) == Err(RecvTimeoutError::Timeout) {
+        let down = live.needed_ends().into_iter().find_map(|end| match end.state {
+            ConnectionState::Disconnected(reason) => Some((end.name.connector, reason)),
+            _ => None,
+        });
+        match down {
+            None => connected_at = Instant::now(),
+            Some((connector, reason)) if connected_at.elapsed() > limit => {
+                return Some(format!("connector {connector} has been down for {} s: {reason}", limit.as_secs()));
+            }
+            Some(_) => {}
+        }
+    }
+    None
 }

@@ -250,3 +250,10 @@ fn window_keeps_its_values_unless_their_definition_changes() {
     let refused = edited("unit", &before, &before.replace("kwh *", "1000 * kwh *"), &[]).exits(2);
     refused.stderr_has(&["state would be lost", "sum(cost) has another definition"]);
 }
+
+#[test]
+fn rows_from_a_stream_survive_the_rename_of_a_field() {
+    let before = "stream First = Use .where(kwh == 5) .select(meter, base: kwh)\ntable Bases = First .key(meter)\n\
+                  stream S = Use .where(kwh == 120) .lookup(Bases as b, on: meter == b.meter) .emit(found: b.base)";
+    assert_eq!(results_after_edit(before, &before.replace("base", "least"), &[]), [r#"04Z {"found":5}"#]);
+}

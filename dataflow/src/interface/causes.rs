@@ -40,11 +40,13 @@ impl OperatorContext {
             Op::Sequence(sequence) => sequence.trends().is_some(),
             op => matches!(op, Op::Alarm(_)),
         };
+        // A session is known by its last record, which an edit of the gap leaves alone.
+        let gap = if let Op::Window { window: Window::Session { gap }, .. } = self.node().op { gap } else { 0 };
         let (true, Some(ranks)) = (fires_by_key, &mut rows.rank) else { return };
         for (row, rank) in Arc::make_mut(ranks).iter_mut().enumerate().filter(|(row, _)| is_fired(rows.pos[*row])) {
             let window = rows.released.as_ref().map(|released| released[row]);
             let (time, revision) = window.map_or((rows.time[row], 0), |window| (window.end, window.revision));
-            let firing = || Some(RecordCause::of([rank.key, time.cast_unsigned(), revision]));
+            let firing = || Some(RecordCause::of([rank.key, time.wrapping_sub(gap).cast_unsigned(), revision]));
             rank.cause = rank.cause.resolve(firing).map_or(rank.cause, RowCause::own);
         }
     }

@@ -2,6 +2,7 @@
 
 use super::packed::{self, NULL, Packed, cell, cells, member, unpack, unpack_key};
 use crate::column::{Column, from_values};
+use crate::state::snapshot::SnapshotReader;
 use rarog_plan::plan::{ColumnSource, Table};
 use rarog_plan::value::{Map, Value};
 use serde::{Deserialize, Serialize};
@@ -42,13 +43,20 @@ impl RowFormat {
         Value::Map(Arc::new(map))
     }
 
+    /// Returns the name under which a snapshot has each field, if it has the field's definition.
+    pub fn stored_names(&self, from: &SnapshotReader<'_>) -> Vec<Option<Arc<str>>> {
+        self.fields.iter().map(|name| from.stored_name(0, name).map(Arc::from)).collect()
+    }
+
+    /// Returns whether it has the rows of another format with these [names](RowFormat::stored_names).
+    pub fn is_same(&self, from: &RowFormat, names: &[Option<Arc<str>>]) -> bool {
+        self == from && names.iter().flatten().eq(&self.fields)
+    }
+
     /// Converts a row stored by an earlier version of the program. Missing fields are null.
-    pub fn converted(&self, from: &RowFormat, row: Packed) -> Packed {
-        if self == from {
-            return row;
-        }
+    pub fn converted(&self, from: &RowFormat, names: &[Option<Arc<str>>], row: Packed) -> Packed {
         let others = self.has_others.then(|| Packed::of(&from.map(&row), packed::CellForm::Exact));
-        let fields = self.fields.iter().map(|name| from.field(name)(&row));
+        let fields = names.iter().map(|name| name.as_ref().map_or(NULL, |name| from.field(name)(&row)));
         Packed::join(&fields.chain(others.as_deref()).collect::<Vec<_>>())
     }
 

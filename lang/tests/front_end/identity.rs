@@ -85,7 +85,7 @@ fn values_are_known_by_their_expressions() {
 }
 
 #[test]
-fn variable_keeps_its_value_while_its_inputs_keep_their_meaning() {
+fn variable_keeps_its_value_unless_its_unit_may_have_changed() {
     let program = "stream S = A .select(energy: kwh, load: kw, is_on: kw > 1) \
         .remember(used: if is_on and load > 5 then energy else 0, total: (prev(total) ?? 0) + used) .emit(total)";
     assert_fates(
@@ -93,7 +93,9 @@ fn variable_keeps_its_value_while_its_inputs_keep_their_meaning() {
         &[
             ("> 5", "> 6", Unchanged),
             ("kw > 1", "kw > 2", Unchanged),
-            ("+ used", "+ used + load", Unchanged),
+            ("(prev(total) ?? 0) + used", "if load < 0 then 0 else (prev(total) ?? 0) + used", Unchanged),
+            ("+ used", "+ 1000 * used", Lost),
+            ("then energy", "then 1000 * energy", Lost),
             ("energy: kwh", "energy: 1000 * kwh", Lost),
         ],
     );
@@ -107,6 +109,22 @@ table T = P .from(b, topic: "p") .key(id)
 stream S = A .from(b, topic: "a") .lookup(T as t, on: k == t.id) .select(amount: n * (t.price ?? 0.0))
     .window(1h) .aggregate(revenue: sum(amount)) .emit(revenue)"#;
     assert_fates(program, &[("t.id)", "t.id, outer: true)", Kept), ("t.price", "t.cost", Lost)]);
+}
+
+#[test]
+fn rows_from_a_stream_are_known_by_their_definitions() {
+    let program = "event N: id: str, k: str, v: int, w: int\nstream R = N .select(id, p: v)\n\
+        table T = R .key(id)\nstream S = M .lookup(T as t, on: id == t.id) .emit(n, o: t.p)";
+    let loses = |from: &str, to: &str, tail: &str| {
+        let edited = program.replace(from, to) + tail;
+        let [old, new] =
+            [program, &edited].map(|text| Vec::from_iter(ProgramIdentity::of(&plan(text)).operators.into_values()));
+        StateMatch::new(&old, &Vec::from_iter(&new)).heirs[0].as_ref().is_none_or(|table| !table.dropped.is_empty())
+    };
+    assert!(loses("p: v", "p: 1000 * v", "") && loses("select(id,", "select(id: k,", ""));
+    let reader = "\nstream U = M .lookup(T as t, on: id == t.id)";
+    assert!(!loses("p: v", "p: v, q: w", &format!("{reader} .emit(q: t.q)")));
+    assert!(loses("p: v", "p: v, q: w", &format!("{reader} .where(t.q > 0) .emit(n)")));
 }
 
 #[test]
@@ -188,6 +206,11 @@ stream Running = A
 stream Shares = B
     .window(session: 10s)
     .aggregate(half: p50(w), best: top_k(w, 3))
+table Latest = Kept
+    .key(v)
+stream Counted = A
+    .partition_by(k)
+    .remember(n: (prev(n) ?? 0) + if v > 1 then v else 0, top: max(v, over: 1m))
 stream Last = merge(Found, Rows)
     .limit(9)
     .emit(k)

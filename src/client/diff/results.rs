@@ -122,7 +122,10 @@ impl<'a> ResultComparer<'a> {
         loop {
             thread::sleep(POLL_INTERVAL);
             let method = if self.is_cancelled() { Method::DELETE } else { Method::GET };
-            let Comparison { state, progress, report, error, .. } = self.client.ensure(method, &path, None)?;
+            let lost =
+                |failure: Failure| Failure::failed(format!("no answer from worker {worker}: {}", failure.message));
+            let Comparison { state, progress, report, error, .. } =
+                self.client.ensure(method, &path, None).map_err(lost)?;
             match state {
                 ComparisonState::Queued => show(&format!("waiting for another comparison on {worker}")),
                 ComparisonState::Running => show(&progress.to_string()),

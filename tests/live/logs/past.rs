@@ -149,3 +149,15 @@ fn source_without_a_past_needs_a_history() {
     assert_eq!(refused.wait(TIMEOUT).code(), Some(2));
     assert!(refused.stderr().contains("history:") && refused.stderr().contains("--input"), "{}", refused.stderr());
 }
+
+#[needs(Nats)]
+#[test]
+fn stream_gets_each_record_once_although_a_table_reads_its_subject() {
+    let server = nats::with_streams(&["in"]);
+    nats::publish(&server, true, [("in.a", 7)]);
+    let streams = "table T = E .from(n, topic: \"in.a\") .key(v)\nstream S = E .from(n, topic: \"in.a\") .emit(v)";
+    let directory = Directory::new();
+    let run = directory.run(&nats::program(&server, nats::JETSTREAM, streams), "--since 1h");
+    assert_eq!(column(&data(&run), "v"), json!([7]));
+    assert!(run.stderr().contains("table T: 1 row"), "{}", run.stderr());
+}

@@ -1,10 +1,11 @@
 //! Defines the records and columns of each node in terms of the input.
 
 use super::process::EmittingFunction;
+use super::remembered::RememberedItems;
 use super::{Definition, define};
 use crate::plan::{
-    Aggregate, AggregateCall, BinOp, Body, Capture, ColumnSource, Expr, Join, Key, Layout, Node, NodeId, Op, Plan,
-    Remember, Sequence, SequenceEvent, SequenceSummary, UnOp, Window,
+    Aggregate, AggregateCall, Body, Capture, ColumnSource, Expr, Join, Key, Layout, Node, NodeId, Op, Plan, Remember,
+    Sequence, SequenceEvent, SequenceSummary, Window,
 };
 use crate::value::{Type, Value};
 use std::cell::{Cell, RefCell};
@@ -40,34 +41,6 @@ pub(super) fn any_of(definitions: impl IntoIterator<Item = Definition>) -> Defin
         [only] => *only,
         several => define!("any of", several),
     }
-}
-
-pub(super) fn is_condition(expr: &Expr) -> bool {
-    use BinOp::{Eq, Ge, Gt, Le, Lt, Ne};
-    matches!(
-        expr,
-        Expr::And(..)
-            | Expr::Or(..)
-            | Expr::In(..)
-            | Expr::IsNull(_)
-            | Expr::Unary(UnOp::Not, _)
-            | Expr::Binary(Eq | Ne | Lt | Le | Gt | Ge, ..)
-    )
-}
-
-/// Returns whether an expression tests a condition, or reads the state of a `.remember`.
-fn tests_or_remembers(remember: &Remember, expr: &Expr) -> bool {
-    let found = Cell::new(false);
-    expr.map(&|part| {
-        found.set(match part {
-            _ if found.get() => true,
-            Expr::Of(Remember::ITEMS, item) => tests_or_remembers(remember, &remember.items[*item as usize].1),
-            Expr::Of(..) | Expr::If(..) => true,
-            _ => is_condition(part),
-        });
-        None
-    });
-    found.get()
 }
 
 impl<'p> Definitions<'p> {
@@ -179,7 +152,7 @@ impl<'p> Definitions<'p> {
         })
     }
 
-    fn read(records: &DefinedRecords, leaf: &Expr) -> Option<Definition> {
+    pub fn read(records: &DefinedRecords, leaf: &Expr) -> Option<Definition> {
         match leaf {
             Expr::Column(column) => records.columns.get(*column as usize).copied(),
             Expr::Record => Some(records.whole),
@@ -299,10 +272,13 @@ impl<'p> Definitions<'p> {
             }
             // The state downstream survives a new model, and new inputs of it.
             Op::Score(_) => self.extended(node, &|_, name, ty| define!("score", name, ty)),
-            Op::Remember(remember) => self.extended(node, &|source, _, _| match source {
-                ColumnSource::Item(item) => self.remembered(node, remember, &Expr::Of(Remember::ITEMS, *item)),
-                _ => unreachable!("remember adds only its items"),
-            }),
+            Op::Remember(remember) => {
+                let items = RememberedItems::of(self, node, remember);
+                self.extended(node, &|source, _, _| match source {
+                    ColumnSource::Item(item) => items.value(&Expr::Of(Remember::ITEMS, *item)),
+                    _ => unreachable!("remember adds only its items"),
+                })
+            }
             Op::Alarm(alarm) => {
                 let kind = define!("alarm", self.key(node, &alarm.key), self.input(node, 0).kind);
                 let records = self.extended(node, &|_, name, _| define!(kind, name));
@@ -393,33 +369,6 @@ impl<'p> Definitions<'p> {
             _ => None,
         };
         aggregate.items.iter().map(|item| self.value(item, &leaves)).collect()
-    }
-
-    /// Defines an expression of a `.remember`.
-    ///
-    /// An item that tests a condition or reads earlier records is a variable, which is known by its name and type. Its rule
-    /// can then be tuned like any other condition.
-    pub fn remembered(&self, node: &Node, remember: &Remember, expr: &Expr) -> Definition {
-        self.value(expr, &|leaf| match *leaf {
-            Expr::Of(Remember::ITEMS, item) => {
-                let (name, value) = &remember.items[item as usize];
-                let column = remember.columns.sources.iter().position(|source| *source == ColumnSource::Item(item));
-                let ty = column.map(|column| &self.layout(node).columns[column].ty);
-                Some(if ty == Some(&Type::Bool) || tests_or_remembers(remember, value) {
-                    define!("item", self.input(node, 0).kind, self.key(node, &remember.key), name, ty)
-                } else {
-                    self.remembered(node, remember, value)
-                })
-            }
-            Expr::Of(Remember::PREVIOUS, index) => {
-                Some(define!("prev", self.remembered(node, remember, &remember.previous[index as usize])))
-            }
-            Expr::Of(_, index) => {
-                let AggregateCall { function, argument } = &remember.trailing[index as usize].call;
-                Some(define!("trailing", function, argument.as_ref().map(|of| self.remembered(node, remember, of))))
-            }
-            _ => Definitions::read(self.input(node, 0), leaf),
-        })
     }
 
     /// Returns the results of an operator that combines the records of its inputs.

@@ -1,19 +1,20 @@
 //! Describes what each kind of operator holds.
 
-use super::definitions::{Definitions, is_condition, steps};
+use super::definitions::{Definitions, steps};
 use super::needs::{self, FieldNeed, calls_of};
+use super::remembered::RememberedItems;
 use super::{Definition, HeldField, HeldValue, StateIdentity, define};
 use crate::describe::{ExprNames, input_layout};
 use crate::plan::{
-    Aggregate, Expr, Join, LookupWait, Node, NodeId, Op, Reach, Remember, Sequence, SequenceSummary, Window,
+    Aggregate, ColumnSource, Expr, Join, LookupWait, Node, NodeId, Op, Plan, Reach, Remember, Sequence,
+    SequenceSummary, Table, TableField, Window,
 };
-use crate::value::Type;
-use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// Returns the identity of a node with state. `outputs` has the need for each of its columns.
-pub(super) fn identity(known: &Definitions, number: NodeId, outputs: &[FieldNeed]) -> StateIdentity {
+/// Returns the identity of a node with state. `needs` has the need for each column of each node.
+pub(super) fn identity(known: &Definitions, number: NodeId, needs: &[Vec<FieldNeed>]) -> StateIdentity {
+    let outputs = &needs[number as usize][..];
     let node = known.node(number);
     let results = known.records(number);
     let shape = define!(own_shape(known, number), time(known, number));
@@ -50,6 +51,9 @@ pub(super) fn identity(known: &Definitions, number: NodeId, outputs: &[FieldNeed
             }
             identity.fields = fields(known, node, 0, &passed);
         }
+        Op::Table(table) if is_fed_by_stream(known.plan, number, table) => {
+            identity.fields = row_fields(known, number, table, needs);
+        }
         Op::Join(join) => identity.fields = joined_fields(known, node, join, outputs),
         Op::Sequence(sequence) => identity.fields = captured_fields(known, node, sequence, outputs),
         _ => {}
@@ -75,6 +79,9 @@ fn own_shape(known: &Definitions, number: NodeId) -> Definition {
             let values =
                 if by.is_empty() { known.all_over(node, 0, [&Expr::Record]) } else { known.all_over(node, 0, by) };
             define!("distinct", results, values, within.is_some(), corrected)
+        }
+        Op::Table(table) if is_fed_by_stream(known.plan, number, table) => {
+            define!(results, known.all_over(node, 0, table.key.iter().map(|part| &part.value)))
         }
         Op::Limit(count) => define!("limit", results, count),
         Op::Join(join) => {
@@ -129,7 +136,7 @@ fn add_accumulators(identity: &mut StateIdentity, known: &Definitions, node: &No
     let (calls, accumulators) = aggregate.accumulators();
     for call in calls {
         let definition = define!(call.function.accumulator(), known.all_over(node, 0, &call.argument));
-        identity.values.push(HeldValue::new(definition, names.aggregate_call(call)));
+        identity.values.push(HeldValue { definition, text: names.aggregate_call(call), reach: None });
     }
     for (column, item) in known.layout(node).columns.iter().zip(&aggregate.items) {
         let read = BTreeSet::from_iter(calls_of(item).into_iter().map(|call| accumulators[call]));
@@ -143,51 +150,52 @@ fn add_accumulators(identity: &mut StateIdentity, known: &Definitions, node: &No
 fn remembered(known: &Definitions, node: &Node, remember: &Remember) -> Vec<HeldValue> {
     let layout = input_layout(known.plan, node);
     let names = ExprNames { plan: known.plan, layout, aggregate: None, parts: Some(node) };
+    let items = RememberedItems::of(known, node, remember);
     let mut values = Vec::new();
     for argument in &remember.previous {
-        let definition = define!("prev", known.remembered(node, remember, argument));
-        let inputs = variable_inputs(known, node, remember, argument);
-        values.push(HeldValue { inputs, ..HeldValue::new(definition, format!("prev({})", names.expr(argument))) });
+        let definition = define!("prev", items.value(argument));
+        values.push(HeldValue { definition, text: format!("prev({})", names.expr(argument)), reach: None });
     }
     for argument in remember.retained() {
-        let definition = define!("over", argument.as_ref().map(|argument| known.remembered(node, remember, argument)));
+        let definition = define!("over", argument.as_ref().map(|argument| items.value(argument)));
         let calls = Vec::from_iter(remember.trailing.iter().filter(|of| of.call.argument == *argument));
         let text = Vec::from_iter(calls.iter().map(|call| names.trailing(call))).join(", ");
-        let inputs = argument.iter().flat_map(|argument| variable_inputs(known, node, remember, argument)).collect();
-        values.push(HeldValue { definition, text, reach: Some(Reach::of(calls)), inputs });
+        values.push(HeldValue { definition, text, reach: Some(Reach::of(calls)) });
     }
     values
 }
 
-/// Returns the input fields that an expression of a `.remember` gets through its items, apart from those in conditions.
-fn variable_inputs(
-    known: &Definitions,
-    node: &Node,
-    remember: &Remember,
-    expr: &Expr,
-) -> BTreeMap<Arc<str>, Definition> {
-    let columns = &known.layout(known.node(node.inputs[0])).columns;
-    let inputs = RefCell::new(BTreeMap::new());
-    let items = RefCell::new(BTreeSet::new());
-    let visit = |expr: &Expr, is_item: bool| {
-        expr.map(&|part| {
-            match *part {
-                Expr::Of(Remember::ITEMS, item) => _ = items.borrow_mut().insert(item),
-                Expr::Column(column) if is_item && columns[column as usize].ty != Type::Bool => {
-                    let definition = known.over(node, 0, part);
-                    inputs.borrow_mut().insert(columns[column as usize].name.clone(), definition);
-                }
-                _ => {}
-            }
-            is_condition(part).then(|| part.clone())
-        })
+/// Returns whether the rows of a table come from a stream, so that they cannot be loaded again.
+fn is_fed_by_stream(plan: &Plan, node: NodeId, table: &Table) -> bool {
+    let has_source = |input: u32| {
+        plan.subscriptions.iter().any(|of| of.table.is_some() && of.event == plan.inputs[input as usize].event)
     };
-    visit(expr, false);
-    // An item reads only earlier ones.
-    while let Some(item) = { items.borrow_mut().pop_last() } {
-        visit(&remember.items[item as usize].1, true);
+    !table.is_view && !plan.input_of_table(node).is_some_and(has_source)
+}
+
+fn row_fields(known: &Definitions, number: NodeId, table: &Table, needs: &[Vec<FieldNeed>]) -> Vec<HeldField> {
+    let mut tested = BTreeSet::new();
+    for (reader, needs) in
+        known.plan.nodes.iter().zip(needs).filter(|(reader, _)| reader.inputs.get(1) == Some(&number))
+    {
+        let Op::Lookup(lookup) = &reader.op else { continue };
+        let in_residual = BTreeSet::from_iter(lookup.residual.iter().flat_map(Expr::columns));
+        for (column, source) in (0..).zip(&lookup.columns.sources) {
+            if let ColumnSource::Field(_, name) = source
+                && (needs[column as usize] >= FieldNeed::Condition || in_residual.contains(&column))
+            {
+                tested.insert(name);
+            }
+        }
     }
-    inputs.into_inner()
+    let field = |TableField { name, value, .. }: &TableField| HeldField {
+        part: 0,
+        alias: None,
+        name: name.clone(),
+        definition: known.over(known.node(number), 0, value),
+        need: if tested.contains(name) { FieldNeed::Condition } else { FieldNeed::Output },
+    };
+    table.fields.iter().map(field).collect()
 }
 
 /// Returns all columns of an input. Those beyond `needs` are unused.

@@ -114,7 +114,7 @@ impl StateMatch {
                             is_taken[candidates.remove(place)] = true;
                             break;
                         }
-                        Err(reason) => found.reasons.extend(reason.map(|reason| (from, reason))),
+                        Err(reason) => _ = found.reasons.insert(from, reason),
                     }
                 }
             }
@@ -125,8 +125,8 @@ impl StateMatch {
 }
 
 impl StateIdentity {
-    /// Fails if nothing of the state is of use, with the reason unless that is evident.
-    fn inherit(&self, from: usize, old: &StateIdentity) -> Result<Inheritance, Option<String>> {
+    /// Fails if nothing of the state is of use, with the reason.
+    fn inherit(&self, from: usize, old: &StateIdentity) -> Result<Inheritance, String> {
         let mut heir = Inheritance { from, ..Inheritance::default() };
         let mut edit = StateEdit::default();
         if self.conditions != old.conditions {
@@ -147,15 +147,11 @@ impl StateIdentity {
     }
 
     /// Returns [`StateEdit::values`].
-    fn inherit_values(
-        &self,
-        old: &StateIdentity,
-        heir: &mut Inheritance,
-    ) -> Result<Option<Vec<Option<u32>>>, Option<String>> {
+    fn inherit_values(&self, old: &StateIdentity, heir: &mut Inheritance) -> Result<Option<Vec<Option<u32>>>, String> {
         // Two calls can have one definition, as those of a field and of its alias do.
         let mut places: Vec<Option<u32>> = Vec::new();
         for value in &self.values {
-            let mut same = (0..).zip(&old.values).filter(|(_, old)| value.continues(old));
+            let mut same = (0..).zip(&old.values).filter(|(_, old)| old.definition == value.definition);
             places.push(same.find(|(place, _)| !places.contains(&Some(*place))).map(|(place, _)| place));
         }
         let added = || self.values.iter().zip(&places).filter(|(_, place)| place.is_none()).map(|(value, _)| value);
@@ -163,12 +159,13 @@ impl StateIdentity {
         for (_, value) in (0..).zip(&old.values).filter(|(place, _)| !places.contains(&Some(*place))) {
             if added().any(|new| new.text == value.text) {
                 redefined.push(format!("{} has another definition", value.text));
-            } else if self.values.iter().all(|new| !new.continues(value)) {
+            } else if self.values.iter().all(|new| new.definition != value.definition) {
                 heir.dropped.push(value.text.clone());
             }
         }
         if !old.values.is_empty() && places.iter().all(Option::is_none) {
-            return Err((!redefined.is_empty()).then(|| redefined.join(", ")));
+            redefined.extend(heir.dropped.iter().map(|value| format!("{value} is gone")));
+            return Err(redefined.join(", "));
         }
         heir.dropped.extend(redefined);
         heir.notes.extend(added().map(|value| format!("{} is new and covers only later records", value.text)));
@@ -189,7 +186,7 @@ impl StateIdentity {
 }
 
 impl HeldField {
-    fn inherit(&self, old: &[HeldField], heir: &mut Inheritance) -> Result<Option<MovedField>, Option<String>> {
+    fn inherit(&self, old: &[HeldField], heir: &mut Inheritance) -> Result<Option<MovedField>, String> {
         let stored = || old.iter().filter(|old| old.part == self.part);
         let moved = |stored| MovedField { part: self.part, name: self.name.clone(), stored };
         if let Some(same) =
@@ -210,8 +207,8 @@ impl HeldField {
                 heir.notes.push(format!("{name} was not stored, and is null in the kept records"));
             }
             FieldNeed::Output | FieldNeed::Condition => heir.dropped.push(loss),
-            FieldNeed::State if is_redefined => return Err(Some(format!("{name} has another definition"))),
-            FieldNeed::State => return Err(Some(format!("a condition or key needs {name}, which was not stored"))),
+            FieldNeed::State if is_redefined => return Err(format!("{name} has another definition")),
+            FieldNeed::State => return Err(format!("a condition or key needs {name}, which was not stored")),
         }
         Ok(is_redefined.then(|| moved(None)))
     }

@@ -20,6 +20,7 @@ mod matching;
 pub mod migrate;
 mod needs;
 mod process;
+mod remembered;
 
 pub use frozen::table_definition;
 pub use matching::{Inheritance, MovedField, StateEdit, StateMatch};
@@ -102,20 +103,6 @@ struct HeldValue {
     /// How far back a series is retained.
     #[serde(rename = "reach", default, skip_serializing_if = "Option::is_none")]
     reach: Option<Reach>,
-    /// The fields from which a variable of `.remember` is computed. Its rule may change, but their meaning may not.
-    #[serde(rename = "inputs", default, skip_serializing_if = "BTreeMap::is_empty")]
-    inputs: BTreeMap<Arc<str>, Definition>,
-}
-
-impl HeldValue {
-    fn new(definition: Definition, text: String) -> HeldValue {
-        HeldValue { definition, text, reach: None, inputs: BTreeMap::new() }
-    }
-
-    fn continues(&self, old: &HeldValue) -> bool {
-        self.definition == old.definition
-            && self.inputs.iter().all(|(name, now)| old.inputs.get(name).is_none_or(|before| before == now))
-    }
 }
 
 /// A field of the records that an operator holds.
@@ -173,7 +160,7 @@ impl ProgramIdentity {
                 continue;
             }
             let stream = plan.streams[node.stream as usize].name.clone();
-            let state = held::identity(&definitions, number, &needs[number as usize]);
+            let state = held::identity(&definitions, number, &needs);
             let count = counts.entry((state.shape, node.stream)).or_default();
             let id = StableId::of(&[&"operator", &state.shape, &stream, &*count]);
             *count += 1;

@@ -11,7 +11,7 @@ mod lineage;
 pub use lineage::{Lineage, identities};
 
 use super::{HeldField, HeldValue, OperatorIdentity, ProgramIdentity, StableId, StateIdentity, define};
-use crate::plan::Plan;
+use crate::plan::{Op, Plan};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
@@ -76,14 +76,16 @@ pub fn current(stored: &[StoredOperator], plan: &Plan, program: &ProgramIdentity
     let old = Vec::from_iter(stored.iter().map(|operator| (operator.id, operator.identity.lineage.clone())));
     let all = identities(plan);
     let new = Vec::from_iter(program.operators.keys().map(|node| all[*node as usize].clone()));
-    for (operator, found) in program.operators.values().zip(lineage::predecessors(&old, &new)) {
+    for ((node, operator), found) in program.operators.iter().zip(lineage::predecessors(&old, &new)) {
         let Some(found) = found else { continue };
         let mut state = operator.state.clone();
         if let Some((before, now)) = found.lineages {
             restore_differences(&mut state, before, now);
         }
-        if let Some(fields) = old[found.from].1.as_ref().and_then(|lineage| lineage.fields.as_ref()) {
-            // The inputs of a sequence were not listed, nor were whole records.
+        if let Some(fields) = old[found.from].1.as_ref().and_then(|lineage| lineage.fields.as_ref())
+            && !matches!(plan.nodes[*node as usize].op, Op::Table(_))
+        {
+            // The fields of a table and the inputs of a sequence were not listed, nor were whole records.
             let has_parts = state.fields.iter().any(|field| field.alias.is_some());
             let was_listed = |field: &HeldField| field.alias.is_some() == has_parts && *field.name != *HeldField::WHOLE;
             state.fields.retain(|field| !was_listed(field) || fields.iter().any(|(name, _)| *name == field.text()));
@@ -108,7 +110,6 @@ fn restore_differences(state: &mut StateIdentity, before: &Lineage, now: &Lineag
             definition: same.map_or_else(|| define!("unknown", id), |index| state.values[index].definition),
             text: text.clone(),
             reach: before.reaches.iter().find(|(other, _)| other == id).map(|(_, reach)| *reach),
-            inputs: Default::default(),
         }
     };
     state.values = before.accumulators.iter().map(value).collect();

@@ -14,6 +14,8 @@ use crate::value::Value;
 use crate::value::text::to_text;
 use rarog_connector_kinds::file::FILE;
 use rarog_connector_kinds::http::HTTP;
+use rarog_connector_kinds::kafka::KAFKA;
+use rarog_connector_kinds::nats::NATS;
 use rarog_plan::path_pattern::field_names;
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -75,6 +77,9 @@ impl SubscribedEvents {
                     // The body may supply these with any type, so they are strings only in an event that is declared.
                     if expressions.declared().event(&name.name).is_some() {
                         selection.topic_fields.extend(query);
+                    }
+                    if ast.kind == ChainKind::Table && all_from.iter().any(|args| has_table_reader(args, expressions)) {
+                        selection.text += " for a table";
                     }
                     readers.selections.insert(selection.text);
                     for field in selection.topic_fields {
@@ -152,6 +157,11 @@ fn parameter(kind: &KindDeclaration, name: &str, args: &[Arg], expressions: &mut
         Some(Constant::Value(own, _)) => Some(own),
         _ => declared,
     }
+}
+
+/// Returns whether tables read the connector apart from streams, so that each record arrives twice.
+fn has_table_reader(args: &[Arg], expressions: &mut Expressions) -> bool {
+    [&KAFKA, &NATS].into_iter().any(|kind| parameter(kind, "topic", args, expressions).is_some())
 }
 
 /// Returns the fields that a `.from` captures from the paths of files.
