@@ -1,8 +1,9 @@
 //! Maps fields to the cells of a row, and converts rows to columns and maps.
 
-use super::packed::{self, NULL, Packed, cell, cells, member, unpack, unpack_key};
+use super::packed::{self, CellForm, NULL, Packed, cell, cells, member, unpack, unpack_key};
 use crate::column::{Column, from_values};
 use crate::state::snapshot::SnapshotReader;
+use rarog_plan::identity::MovedField;
 use rarog_plan::plan::{ColumnSource, Table};
 use rarog_plan::value::{Map, Value};
 use serde::{Deserialize, Serialize};
@@ -43,21 +44,35 @@ impl RowFormat {
         Value::Map(Arc::new(map))
     }
 
-    /// Returns the name under which a snapshot has each field, if it has the field's definition.
-    pub fn stored_names(&self, from: &SnapshotReader<'_>) -> Vec<Option<Arc<str>>> {
-        self.fields.iter().map(|name| from.stored_name(0, name).map(Arc::from)).collect()
+    /// Returns how a snapshot has stored each field.
+    pub fn stored_fields(&self, from: &SnapshotReader<'_>) -> Vec<MovedField> {
+        let moved = from.edit().map_or(&[][..], |edit| &edit.fields);
+        let stored = |name: &Arc<str>| {
+            let unmoved = || MovedField { part: 0, name: name.clone(), stored: Some(name.clone()), was_int: false };
+            moved.iter().find(|field| field.name == *name).cloned().unwrap_or_else(unmoved)
+        };
+        self.fields.iter().map(stored).collect()
     }
 
-    /// Returns whether it has the rows of another format with these [names](RowFormat::stored_names).
-    pub fn is_same(&self, from: &RowFormat, names: &[Option<Arc<str>>]) -> bool {
-        self == from && names.iter().flatten().eq(&self.fields)
+    /// Returns whether it has the rows of another format with these [fields](RowFormat::stored_fields).
+    pub fn is_same(&self, from: &RowFormat, fields: &[MovedField]) -> bool {
+        self == from && fields.iter().all(|field| field.stored.as_ref() == Some(&field.name) && !field.was_int)
     }
 
     /// Converts a row stored by an earlier version of the program. Missing fields are null.
-    pub fn converted(&self, from: &RowFormat, names: &[Option<Arc<str>>], row: Packed) -> Packed {
-        let others = self.has_others.then(|| Packed::of(&from.map(&row), packed::CellForm::Exact));
-        let fields = names.iter().map(|name| name.as_ref().map_or(NULL, |name| from.field(name)(&row)));
-        Packed::join(&fields.chain(others.as_deref()).collect::<Vec<_>>())
+    pub fn converted(&self, from: &RowFormat, fields: &[MovedField], row: Packed) -> Packed {
+        let converted = |field: &MovedField| {
+            let cell = field.stored.as_ref().map_or(NULL, |name| from.field(name)(&row));
+            if field.was_int
+                && let Value::Int(int) = unpack(cell)
+            {
+                return Packed::of(&Value::Float(int as f64), CellForm::Exact);
+            }
+            cell.into()
+        };
+        let others = self.has_others.then(|| Packed::of(&from.map(&row), CellForm::Exact));
+        let cells: Vec<Packed> = fields.iter().map(converted).chain(others).collect();
+        Packed::join(&cells.iter().map(|cell| &**cell).collect::<Vec<_>>())
     }
 
     /// A field of these rows, or the rows as maps.

@@ -62,10 +62,10 @@ impl TableRows {
             self.indexes.count(&store, &self.format, slot, old, -1);
             release(&mut store, slot, old);
         })?;
-        let names = self.format.stored_names(from);
-        let is_same = self.format.is_same(&saved.format, &names);
+        let fields = self.format.stored_fields(from);
+        let is_same = self.format.is_same(&saved.format, &fields);
         let acquired = |store: &mut RowStore, (key, time, row): SavedVersion| {
-            let row = row.map(|row| if is_same { row } else { self.format.converted(&saved.format, &names, row) });
+            let row = row.map(|row| if is_same { row } else { self.format.converted(&saved.format, &fields, row) });
             acquire(store, &key, time, row.as_deref())
         };
         self.staged.extend(saved.staged.into_iter().map(|version| acquired(&mut self.store.write(), version)));

@@ -257,9 +257,9 @@ impl Operator for TableChanges {
 
     fn restore(&mut self, from: &SnapshotReader<'_>, _: &OperatorContext) -> Result<(), SnapshotError> {
         let format = from.common()?;
-        let names = self.format.stored_names(from);
+        let fields = self.format.stored_fields(from);
         from.each(|(end, key, rows): (i64, Packed, [Option<Packed>; 2])| {
-            let rows = rows.map(|row| row.map(|row| self.format.converted(&format, &names, row)));
+            let rows = rows.map(|row| row.map(|row| self.format.converted(&format, &fields, row)));
             self.intervals.entry(end).or_default().insert(key, rows);
             Ok(())
         })

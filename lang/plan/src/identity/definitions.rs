@@ -306,6 +306,15 @@ impl<'p> Definitions<'p> {
         records
     }
 
+    /// If a value is a float field of an event, returns the definition that it would have if it were declared as an int.
+    pub fn as_int(&self, value: Definition) -> Option<Definition> {
+        let mut inputs = self.plan.nodes.iter().zip(&self.nodes).filter(|(node, _)| matches!(node.op, Op::Input(_)));
+        inputs.find_map(|(node, records)| {
+            let column = &self.layout(node).columns[records.columns.iter().position(|known| *known == value)?];
+            (column.ty == Type::Float).then(|| define!("field", records.kind, column.name, Type::Int))
+        })
+    }
+
     /// Returns records whose columns are defined by their names and types alone.
     fn with_named_columns(&self, node: &Node, kind: Definition) -> DefinedRecords {
         let columns = self.layout(node).columns.iter().map(|column| define!("field", kind, column.name, column.ty));

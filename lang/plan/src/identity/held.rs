@@ -188,12 +188,10 @@ fn row_fields(known: &Definitions, number: NodeId, table: &Table, needs: &[Vec<F
             }
         }
     }
-    let field = |TableField { name, value, .. }: &TableField| HeldField {
-        part: 0,
-        alias: None,
-        name: name.clone(),
-        definition: known.over(known.node(number), 0, value),
-        need: if tested.contains(name) { FieldNeed::Condition } else { FieldNeed::Output },
+    let field = |TableField { name, value, .. }: &TableField| {
+        let definition = known.over(known.node(number), 0, value);
+        let need = if tested.contains(name) { FieldNeed::Condition } else { FieldNeed::Output };
+        HeldField { part: 0, alias: None, name: name.clone(), definition, as_int: known.as_int(definition), need }
     };
     table.fields.iter().map(field).collect()
 }
@@ -205,6 +203,7 @@ fn fields(known: &Definitions, node: &Node, port: usize, needs: &[FieldNeed]) ->
     let mut fields = Vec::new();
     for ((column, definition), need) in columns.zip(needs) {
         fields.push(HeldField {
+            as_int: None,
             part: port as u32,
             alias: None,
             name: column.name.clone(),
@@ -227,7 +226,7 @@ fn captures(node: &Node, outputs: &[FieldNeed]) -> BTreeMap<(u32, Option<u32>), 
 
 fn whole_record(part: u32, alias: &Arc<str>, need: FieldNeed) -> HeldField {
     let alias = Some(alias.clone());
-    HeldField { part, alias, name: HeldField::WHOLE.into(), definition: define!("record"), need }
+    HeldField { part, alias, name: HeldField::WHOLE.into(), definition: define!("record"), as_int: None, need }
 }
 
 fn joined_fields(known: &Definitions, node: &Node, join: &Join, outputs: &[FieldNeed]) -> Vec<HeldField> {
@@ -245,7 +244,7 @@ fn joined_fields(known: &Definitions, node: &Node, join: &Join, outputs: &[Field
         let Some(column) = column else { return whole_record(part, alias, need) };
         let name = known.layout(known.node(node.inputs[part as usize])).columns[column as usize].name.clone();
         let definition = known.input(node, part as usize).columns[column as usize];
-        HeldField { part, alias: Some(alias.clone()), name, definition, need }
+        HeldField { part, alias: Some(alias.clone()), name, definition, as_int: None, need }
     };
     needs.into_iter().map(field).collect()
 }
@@ -271,7 +270,14 @@ fn captured_fields(known: &Definitions, node: &Node, sequence: &Sequence, output
         let part = node.inputs.len() as u32 + index;
         for ((number, column), definition) in (0..).zip(&slot.columns).zip(definitions) {
             let alias = Some(slot.name.clone());
-            all.push(HeldField { part, alias, name: column.name.clone(), definition, need: need(index, Some(number)) });
+            all.push(HeldField {
+                part,
+                alias,
+                name: column.name.clone(),
+                definition,
+                as_int: None,
+                need: need(index, Some(number)),
+            });
         }
         if slot.whole {
             all.push(whole_record(part, &slot.name, need(index, None)));

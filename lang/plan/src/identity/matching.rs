@@ -12,7 +12,7 @@ use std::sync::Arc;
 pub struct StateEdit {
     /// For each value, its index among the stored ones. `None` if they are unchanged.
     pub values: Option<Vec<Option<u32>>>,
-    /// The fields that are not found under their names.
+    /// The fields that are not found as they are.
     pub fields: Vec<MovedField>,
     /// The earlier [durations](crate::plan::Op::durations). `None` if they are unchanged.
     pub durations: Option<Vec<Option<i64>>>,
@@ -25,6 +25,8 @@ pub struct MovedField {
     pub name: Arc<str>,
     /// `None` if the stored field of this name has another definition.
     pub stored: Option<Arc<str>>,
+    /// Whether it is a float that was stored as an int.
+    pub was_int: bool,
 }
 
 impl StateEdit {
@@ -188,11 +190,14 @@ impl StateIdentity {
 impl HeldField {
     fn inherit(&self, old: &[HeldField], heir: &mut Inheritance) -> Result<Option<MovedField>, String> {
         let stored = || old.iter().filter(|old| old.part == self.part);
-        let moved = |stored| MovedField { part: self.part, name: self.name.clone(), stored };
+        let moved = |stored| MovedField { part: self.part, name: self.name.clone(), stored, was_int: false };
         if let Some(same) =
             stored().filter(|old| old.definition == self.definition).min_by_key(|old| old.name != self.name)
         {
             return Ok((same.name != self.name).then(|| moved(Some(same.name.clone()))));
+        }
+        if let Some(int) = stored().find(|old| Some(old.definition) == self.as_int) {
+            return Ok(Some(MovedField { was_int: true, ..moved(Some(int.name.clone())) }));
         }
         let is_redefined = stored().any(|old| old.name == self.name);
         let name = self.text();

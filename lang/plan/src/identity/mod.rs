@@ -118,6 +118,9 @@ struct HeldField {
     name: Arc<str>,
     #[serde(rename = "definition")]
     definition: Definition,
+    /// For a float in the rows of a table, the definition of the int from which it can be converted.
+    #[serde(rename = "as_int", default, skip_serializing_if = "Option::is_none")]
+    as_int: Option<Definition>,
     #[serde(rename = "need")]
     need: FieldNeed,
 }
