@@ -469,6 +469,8 @@ impl Accumulators {
     }
 
     /// If values hold, sets a group to the value of another group that holds at `time`. Returns whether there is one.
+    ///
+    /// The null that ends a value is kept too, so that a late record from before it does not hold.
     pub fn hold(&mut self, slot: usize, other: &Accumulators, from: usize, time: i64) -> bool {
         let (Accumulators::Values(kind, all), Accumulators::Values(_, values)) = (self, other) else { return false };
         if !kind.holds_values() {
@@ -476,9 +478,9 @@ impl Accumulators {
         }
         let earlier = values[from].iter().filter(|(rank, _)| rank.0 <= time);
         // It precedes the values of the same time that the next window has itself.
-        let last = earlier.max_by_key(|(rank, _)| *rank).filter(|(_, value)| *value != Value::Null);
+        let last = earlier.max_by_key(|(rank, _)| *rank);
         all[slot] = Vec::from_iter(last.map(|(rank, of)| ((rank.0, 0, 0), of.clone())));
-        !all[slot].is_empty()
+        last.is_some_and(|(_, value)| *value != Value::Null)
     }
 
     /// The value of a function that holds values over a group, for the window with these bounds.

@@ -2,6 +2,7 @@
 //! and the values that `time_avg`, `time_in` and `integral` carry into the next window.
 
 use super::grid::{Grid, clamp};
+use super::input::WindowInput;
 use crate::batch::Released;
 use crate::batch::result_rank::StoredRank;
 use crate::interface::OperatorContext;
@@ -28,7 +29,7 @@ const PART: i128 = 1;
 pub struct ReportedKey {
     key: Arc<[Value]>,
     rank: StoredRank,
-    /// The end of that window.
+    /// The end of that window, or the watermark at a late record after it.
     end: i128,
     /// The last end that an empty window may have.
     last_end: i128,
@@ -120,13 +121,46 @@ impl Continuity {
         self.combined.merge(0, &self.held, slot);
         self.combined.merge(0, group.groups, group.slot);
         results.push(calls, pos, &GroupResult { groups: &self.combined, slot: 0, ..group });
-        let last_end = match self.empty.map(|(empty, call)| (empty, calls.result(call, &self.combined, 0))) {
-            Some((empty, Value::Time(latest))) => i128::from(latest) + i128::from(empty),
-            _ => end,
-        };
+        let last_end = self.last_empty_end(calls).unwrap_or(end);
         let has_values = self.held.hold(slot, &self.combined, 0, clamp(self.grid.start(self.grid.first_end(end))));
         self.keys[slot] = ReportedKey { key: group.key.into(), rank: group.rank.into(), end, last_end, has_values };
         self.schedule(slot);
+    }
+
+    /// Lets the values of a row whose windows have all fired at `w` hold into the open ones, unless its key has later ones.
+    pub fn hold_late(&mut self, input: &WindowInput, row: usize, w: i128, calls: &AggregateCalls) {
+        if self.holding_function.is_none() {
+            return;
+        }
+        let (slot, is_new) = self.table.slot(input.columns, row);
+        self.grow();
+        if is_new {
+            let rank = Arrival::of(input.chunk.seq, input.rows, row).rank(self.table.hash(slot)).into();
+            self.keys[slot] =
+                ReportedKey { key: input.columns.values(row), rank, end: w, last_end: w, has_values: false };
+        }
+        self.combined.reset(0);
+        self.combined.merge(0, &self.held, slot);
+        self.combined.add(0, input.arguments, row, (input.instants[row], input.chunk.order(), input.rows.pos[row]));
+        let last_end = self.last_empty_end(calls).unwrap_or(w);
+        let was_due = self.next_empty_end(slot).is_some();
+        let key = &mut self.keys[slot];
+        key.has_values = self.held.hold(slot, &self.combined, 0, i64::MAX);
+        (key.end, key.last_end) = (key.end.max(w), key.last_end.max(last_end));
+        if was_due { self.table.touch(slot) } else { self.schedule(slot) }
+    }
+
+    /// Returns the last end that an empty window may have after the records in `combined`.
+    fn last_empty_end(&self, calls: &AggregateCalls) -> Option<i128> {
+        let (empty, call) = self.empty?;
+        let Value::Time(latest) = calls.result(call, &self.combined, 0) else { return None };
+        Some(i128::from(latest) + i128::from(empty))
+    }
+
+    /// Returns the end of a key's next window, if that has a result even without records.
+    fn next_empty_end(&self, slot: usize) -> Option<i128> {
+        let next = self.grid.first_end(self.keys[slot].end);
+        (next <= self.keys[slot].last_end).then_some(next)
     }
 
     /// Removes the keys that get a result for the window with this end, even if it is empty.
@@ -165,12 +199,11 @@ impl Continuity {
     /// Schedules the key's next window, or removes the key if it is no longer needed.
     fn schedule(&mut self, slot: usize) {
         self.table.touch(slot);
-        let next = self.grid.first_end(self.keys[slot].end);
-        let key = &mut self.keys[slot];
-        if next <= key.last_end {
+        if let Some(next) = self.next_empty_end(slot) {
             self.due.entry(next).or_default().push(slot);
-        } else if !key.has_values {
-            key.key = Arc::default();
+        } else if !self.keys[slot].has_values {
+            self.keys[slot].key = Arc::default();
+            self.held.reset(slot);
             self.table.remove(slot);
         }
     }
@@ -202,11 +235,8 @@ impl Continuity {
 
     /// Returns the hashes, facts and entries of some keys.
     pub fn saved_keys(&self, keys: &KeySet) -> impl Iterator<Item = (u64, KeyFacts, SavedContinuity<'_>)> {
-        self.table.slots_in(keys).into_iter().map(|slot| {
-            let next = self.grid.first_end(self.keys[slot].end);
-            let due = (next <= self.keys[slot].last_end).then_some(next);
-            (self.table.hash(slot), KeyFacts::new(due, 0), self.saved(slot))
-        })
+        let slots = self.table.slots_in(keys).into_iter();
+        slots.map(|slot| (self.table.hash(slot), KeyFacts::new(self.next_empty_end(slot), 0), self.saved(slot)))
     }
 
     pub fn hashes(&self) -> impl Iterator<Item = u64> {
@@ -238,8 +268,9 @@ impl Continuity {
         let slot = self.table.restore(key);
         self.grow();
         self.keys[slot] = reported;
+        self.held.restore(slot, held, from)?;
         self.schedule(slot);
-        self.held.restore(slot, held, from)
+        Ok(())
     }
 
     /// See [`KeyTable::resume_from`].

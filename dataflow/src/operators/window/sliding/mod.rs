@@ -423,10 +423,11 @@ impl SlidingWindow {
             let start = self.grid.pane(input.instants[row]);
             if self.panes.is_late(start, w) {
                 context.late(0, rows, row);
+                if let Some(continuity) = &mut self.continuity {
+                    continuity.hold_late(input, row, w, &self.calls);
+                }
                 row += 1;
-                continue;
-            }
-            if self.panes.has_fired(start, w) {
+            } else if self.panes.has_fired(start, w) {
                 self.add_late(input, row, start, w, results);
                 results.limit(&mut self.calls, input.chunk, context);
                 row += 1;
