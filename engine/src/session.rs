@@ -14,6 +14,7 @@ use rarog_dataflow::manifest::StatefulProgram;
 use rarog_dataflow::rt::StartPoint;
 use rarog_dataflow::run::RunEnvironment;
 use rarog_dataflow::text::TextFormat;
+use rarog_lang::input_end::InputEnd;
 use rarog_lang::plan::{NodeId, Op, Plan};
 use rarog_lang::value::text::write_json;
 use serde::Serialize;
@@ -67,6 +68,8 @@ pub struct Stats {
     pub lookup_misses: u64,
     /// Sequence runs that `.max_runs` has dropped.
     pub dropped_runs: u64,
+    /// Absences that last beyond the last event of a finite input. A session has none.
+    pub undecided: u64,
 }
 
 impl Stats {
@@ -77,6 +80,7 @@ impl Stats {
             late: env.counters.late.load(Relaxed),
             lookup_misses: env.counters.no_row.load(Relaxed),
             dropped_runs: env.counters.run_dropped.load(Relaxed),
+            undecided: env.counters.undecided.load(Relaxed),
         }
     }
 }
@@ -92,7 +96,7 @@ impl Session {
         let Snapshot { header, states } = snapshot;
         let (mut states, report) = program.take_over(header.program, &header.operators, states);
         states.retain(|node, _| !emptied.contains(node));
-        let env = Arc::new(RunEnvironment::new(&plan));
+        let env = Arc::new(RunEnvironment { end: InputEnd::Flush, ..RunEnvironment::new(&plan) });
         let input = Input::new(plan.clone(), env.pace.clone(), header.position.times);
         input.decoder.readings().restore(&header.position.codecs);
         let start = StartPoint { chunk: header.position.next_chunk, states: states.into(), ..StartPoint::default() };

@@ -23,6 +23,6 @@ pub mod render;
 pub mod written;
 
 pub use rarog_plan::{
-    codec, describe, diagnostic, edit, eval, evt, field_name, hash, identity, limits, model, plan, span, time_zone,
-    topic, types, value, variables,
+    codec, describe, diagnostic, edit, eval, evt, field_name, hash, identity, input_end, limits, model, plan, span,
+    time_zone, topic, types, value, variables,
 };

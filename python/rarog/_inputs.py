@@ -55,6 +55,7 @@ class Run:
     #: For files. Other inputs carry their event type.
     event: str | None
     sort: bool
+    end: str | None
     servers: Servers
 
 

@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from datetime import datetime
 from pathlib import Path
-from typing import Any, NoReturn
+from typing import Any, Literal, NoReturn
 
 from . import _native
 from ._display import parse_zone
@@ -101,6 +101,7 @@ class Program:
         tables: Mapping[str, Rows] | None = None,
         enrich: Mapping[str, Responses] | None = None,
         sort: bool = False,
+        end: Literal["close", "flush", "keep"] | None = None,
     ) -> Results:
         """Runs the program as `rarog run --input` does. No server is contacted, and nothing is sent.
 
@@ -111,9 +112,10 @@ class Program:
             tables: The rows of tables, by name. File tables read their own files by default.
             enrich: By connector, the responses for `.enrich`: a dict or a function from keys to fields.
             sort: Whether to sort the events by time first.
+            end: As `--end`. With "flush", the absences that last beyond the last event fire too.
         """
         side_data = servers(tables, enrich, self._source.directory)
-        run = Run(event_inputs(events, event, self._events), event, sort, side_data)
+        run = Run(event_inputs(events, event, self._events), event, sort, end, side_data)
         results = Results(self, self._native.run(run), self._result_zone(run.events), run)
         results._warn(stacklevel=2)
         return results

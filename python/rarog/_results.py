@@ -53,6 +53,8 @@ class Stats:
     lookup_misses: int
     #: Sequence runs that `.max_runs` has dropped.
     dropped_runs: int
+    #: Absences that last beyond the last event. A session has none.
+    undecided: int
 
 
 @dataclass(frozen=True, repr=False)

@@ -33,6 +33,7 @@ struct Run {
     events: Vec<Input>,
     event: Option<String>,
     sort: bool,
+    end: Option<String>,
     servers: Servers,
 }
 
@@ -58,14 +59,16 @@ fn fields(diagnostics: &[Diagnostic]) -> Vec<DiagnosticFields> {
 }
 
 impl Program {
-    fn offline_run(&self, run: Run, interrupt: &Arc<Interrupt>) -> OfflineRun {
-        OfflineRun {
+    fn offline_run(&self, run: Run, interrupt: &Arc<Interrupt>) -> PyResult<OfflineRun> {
+        let end = run.end.map(|name| name.parse()).transpose();
+        Ok(OfflineRun {
             program: self.0.clone(),
             events: run.events.into_iter().map(Into::into).collect(),
             event: run.event,
             sorts: run.sort,
+            end: end.map_err(|error| PyValueError::new_err(format!("end: {error}")))?,
             side: run.servers.into_side_data(interrupt),
-        }
+        })
     }
 }
 
@@ -115,7 +118,7 @@ impl Program {
 
     fn run(&self, py: Python<'_>, run: Run) -> PyResult<Output> {
         let interrupt = Arc::default();
-        let run = self.offline_run(run, &interrupt);
+        let run = self.offline_run(run, &interrupt)?;
         let (output, stats) = wait_for(py, &interrupt, move || run.run())?.map_err(exception)?;
         Ok(Output::new(&self.0, output, stats))
     }
@@ -123,7 +126,7 @@ impl Program {
     /// Returns the explanation as text and as JSON.
     fn explain(&self, py: Python<'_>, run: Run, question: Question) -> PyResult<(String, String)> {
         let interrupt = Arc::default();
-        let run = self.offline_run(run, &interrupt);
+        let run = self.offline_run(run, &interrupt)?;
         let Question { result, key, stream, start, end, limit } = question;
         let result = result.map(|number| number.to_string());
         let query = WhyQuery { key, result, stream, from: start, to: end, limit: Some(limit) };

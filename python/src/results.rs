@@ -103,9 +103,9 @@ impl Output {
         warnings.map(|message| &*message.text).collect()
     }
 
-    fn stats(&self) -> [u64; 5] {
-        let Stats { events, unread, late, lookup_misses, dropped_runs, .. } = self.stats;
-        [events, unread, late, lookup_misses, dropped_runs]
+    fn stats(&self) -> [u64; 6] {
+        let Stats { events, unread, late, lookup_misses, dropped_runs, undecided, .. } = self.stats;
+        [events, unread, late, lookup_misses, dropped_runs, undecided]
     }
 }
 

@@ -81,6 +81,16 @@ def test_late_rows_warn_unless_sorted() -> None:
     assert sums(program.run(shuffled, sort=True)) == expected_sums(frame)
 
 
+def test_absences_after_the_last_event_are_undecided() -> None:
+    program = rarog.compile("event Order: id: int\nstream S = Order -> not Order .partition_by(id) .within(1m) .emit(id)")
+    orders = [{"id": 1, "ts": "2026-01-01T08:00:00Z"}, {"id": 2, "ts": "2026-01-01T08:05:00Z"}]
+    results = program.run(orders)
+    assert ([row["id"] for row in results], results.stats.undecided) == ([1], 1)
+    assert [row["id"] for row in program.run(orders, end="flush")] == [1, 2]
+    with pytest.raises(ValueError, match=r"end: .*`later`.*`flush`"):
+        program.run(orders, end="later")  # type: ignore[arg-type]
+
+
 def test_invalid_rows_are_dead_letters() -> None:
     frame = payments(3).assign(amount=["1.5", "much", "2"])
     with pytest.warns(rarog.RarogWarning, match="rejected as bad_field"):

@@ -6,11 +6,13 @@ use super::input::InputArg;
 use super::limits::LimitArgs;
 use super::losses::LossArgs;
 use super::period::PeriodArgs;
+use clap::builder::{PossibleValue, PossibleValuesParser, TypedValueParser};
 use clap::{Args, ValueEnum};
 use rarog_connectors::text::LineFormat;
 use rarog_dataflow::text::TextFormat;
 use rarog_engine::sources::{parse_time_zone, set_default_event, set_default_zone};
 use rarog_lang::check::suggestion::unknown_name;
+use rarog_lang::input_end::InputEnd;
 use rarog_lang::plan::Plan;
 use rarog_runtime::checkpoint::CheckpointSettings;
 use rarog_runtime::output::results::{ResultFormat, ResultTable};
@@ -35,13 +37,14 @@ pub enum InputFormat {
     Csv,
 }
 
-/// What the end of the input does to event time.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum, Serialize, Deserialize)]
-pub enum InputEnd {
-    /// Time runs to infinity: open windows close and absences fire
-    Flush,
-    /// Time stops at the last event: open windows and absences produce nothing
-    Keep,
+fn input_end() -> impl TypedValueParser<Value = InputEnd> {
+    let values = [
+        ("close", "Open windows close, and absences that last beyond the last event are undecided"),
+        ("flush", "Open windows close, and all absences fire"),
+        ("keep", "Open windows and absences produce nothing"),
+    ];
+    PossibleValuesParser::new(values.map(|(name, help)| PossibleValue::new(name).help(help)))
+        .try_map(|name| name.parse())
 }
 
 /// Formats of results on stdout.
@@ -110,8 +113,8 @@ pub struct FileInputArgs {
     /// Time zone of timestamps without one, unless a `.from` specifies it: Europe/Berlin, UTC, +01:00
     #[arg(long, value_name = "ZONE", value_parser = parse_time_zone)]
     pub time_zone: Option<Arc<str>>,
-    /// What the end of the input files does to event time [default: flush; keep for a recording]
-    #[arg(long, value_enum)]
+    /// What the end of the input files does to event time [default: close; keep for a recording]
+    #[arg(long, value_parser = input_end())]
     pub end: Option<InputEnd>,
     /// Input format; by default detected from the file extension or, if there is none, from the content
     #[arg(long, value_enum, requires = "input")]
@@ -266,7 +269,7 @@ impl FileInputArgs {
             events: MergedInputs { files, sorts: self.sort, ..MergedInputs::default() },
             dataset: Arc::new(dataset),
             tables,
-            keeps_time: self.end.map(|end| end == InputEnd::Keep),
+            end: self.end,
             ..FileInputs::default()
         })
     }
@@ -302,11 +305,6 @@ impl FileInputArgs {
         let known: Vec<&str> = plans.iter().flat_map(|plan| plan.tables()).map(|(_, name, _)| &**name).collect();
         let unknown = self.tables.iter().find(|(name, _)| !known.contains(&name.as_str()));
         unknown.map_or(Ok(()), |(name, _)| Err(format!("--table: {}", unknown_name("table", name, known))))
-    }
-
-    /// Returns whether event time stops at the last event.
-    pub fn keeps_time(&self) -> bool {
-        self.end == Some(InputEnd::Keep)
     }
 }
 

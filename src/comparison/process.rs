@@ -118,7 +118,7 @@ fn compare(on_progress: &dyn Fn(ComparisonProgress)) -> Result<ComparisonReport,
     let period = PeriodArgs::parse(&requested.since, requested.until.as_deref())?.period(None)?;
     let memory = RunMemory { max_memory: Some(memory_bytes), state_memory: None };
     let options = PipelineOptions {
-        keeps_time: requested.keeps_time,
+        end: requested.end,
         spill: Some(memory.spill_pool(None)),
         ..PipelineOptions::for_period(period.expect("it has a start"))
     };

@@ -71,7 +71,7 @@ pub fn run(
     };
     let options = PipelineOptions {
         sorts: args.files.sort,
-        keeps_time: args.files.keeps_time(),
+        end: args.files.end.unwrap_or_default(),
         is_paused: false,
         filter_folder: dir,
         several: pipelines.len() > 1,

@@ -26,7 +26,7 @@ pub fn run(args: &RunArgs, pipelines: Vec<NamedPlan>, period: Period) -> Result<
     signals::stop_on_signal(&context.stop, &context.reporter)?;
     let defaults = PipelineOptions::for_period(period);
     let options = PipelineOptions {
-        keeps_time: args.files.keeps_time(),
+        end: args.files.end.unwrap_or_default(),
         several: pipelines.len() > 1,
         connect_timeout: args.connect_timeout.or(defaults.connect_timeout),
         chunk_rows: args.batch_rows,

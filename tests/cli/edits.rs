@@ -229,7 +229,7 @@ fn new_durations_and_conditions_apply_to_what_is_open() {
         (ttl, "1500ms", "3s", &[r#"04Z {"p":150}"#]),
         (&ttl.replace("1500ms", "3s"), "3s", "1s", &[r#"04Z {"p":0}"#]),
     ] {
-        for options in [&[][..], &["--threads=2", "--state-memory=0"]] {
+        for options in [&["--end=flush"][..], &["--end=flush", "--threads=2", "--state-memory=0"]] {
             assert_eq!(results_after_edit(before, &before.replace(from, to), options), expected, "{before}: {to}");
         }
     }
@@ -256,4 +256,16 @@ fn rows_from_a_stream_survive_the_rename_of_a_field() {
     let before = "stream First = Use .where(kwh == 5) .select(meter, base: kwh)\ntable Bases = First .key(meter)\n\
                   stream S = Use .where(kwh == 120) .lookup(Bases as b, on: meter == b.meter) .emit(found: b.base)";
     assert_eq!(results_after_edit(before, &before.replace("base", "least"), &[]), [r#"04Z {"found":5}"#]);
+}
+
+#[test]
+fn rows_from_a_stream_are_converted_when_an_int_becomes_a_float() {
+    let program = |ty: &str| {
+        format!(
+            "event Use: meter: str, kwh: {ty}\nstream First = Use .where(kwh == 5)\ntable Bases = First .key(meter)\n\
+             stream S = Use .where(kwh == 120) .lookup(Bases as b, on: meter == b.meter) .emit(half: b.kwh / 2)"
+        )
+    };
+    assert_eq!(results_after_edit(&program("int"), &program("float"), &[]), [r#"04Z {"half":2.5}"#]);
+    edited("narrowed", &program("float"), &program("int"), &[]).exits(2).stderr_has(&["kwh of the records"]);
 }

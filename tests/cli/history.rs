@@ -43,15 +43,22 @@ fn newest_first_file_suggests_sort() {
 }
 
 #[test]
-fn end_keep_does_not_fire_absences() {
-    let files = [("a.evt", "@0s Order { id: 1 }\n@100s Order { id: 2 }\n")];
-    let program = "stream S = Order as o -> not Paid where id == o.id .within(1m) .emit(id: o.id)";
-    let scratch = Scratch::new("end-keep");
-    assert_eq!(column(&run(&scratch, program, &files, &[]).exits(0), "id"), json!([1, 2]));
-    assert_eq!(column(&run(&scratch, program, &files, &["--end", "keep"]).exits(0), "id"), json!([1]));
+fn end_of_the_input_fires_what_it_is_told() {
+    let files = [("a.evt", "@0s Order { id: 1 }\n@40s Order { id: 2 }\n@100s Order { id: 3 }\n")];
+    let program = "stream S = Order as o -> not Paid where id == o.id .within(1m) .emit(id: o.id)\n\
+                   stream Open = Order .window(1h) .aggregate(id: 10 * count()) .emit(id)";
+    let scratch = Scratch::new("end");
     let from_file =
         format!("connector f = file(path: \"{}\")\nstream In = Order.from(f)\n{program}", scratch.path("a.evt"));
-    assert_eq!(column(&run(&scratch, &from_file, &[], &["--end", "keep"]).exits(0), "id"), json!([1]));
+    for (options, ids) in [
+        (&[][..], json!([1, 2, 30])),
+        (&["--threads", "2", "--state-memory", "0"], json!([1, 2, 30])),
+        (&["--end", "flush"], json!([1, 2, 3, 30])),
+        (&["--end", "keep"], json!([1])),
+    ] {
+        assert_eq!(column(&run(&scratch, program, &files, options).exits(0), "id"), ids, "{options:?}");
+        assert_eq!(column(&run(&scratch, &from_file, &[], options).exits(0), "id"), ids, "{options:?}");
+    }
 }
 
 #[test]

@@ -429,15 +429,17 @@ fn run_state_is_owner_only() {
 }
 
 #[test]
-fn absences_that_end_after_the_input_are_counted() {
-    let scratch = Scratch::new("assumed");
+fn absences_that_last_beyond_the_input_are_undecided() {
+    let scratch = Scratch::new("undecided");
     let input = scratch
         .file("e.evt", "@0m Paid { id: 1 }\n@170m Paid { id: 2 }\n@175m Paid { id: 3 }\n@180m Shipped { id: 3 }\n");
     for absence in ["not Shipped.during(2h)", "not Shipped .within(2h)"] {
         let program = scratch.file("p.vpl", format!("stream S = Paid -> {absence} .partition_by(id) .emit(id)"));
         let run = |end: &[&str]| rarog(&[&["run", &program, "--input", &input], end].concat()).exits(0);
-        run(&[]).stderr_has(&["out 2,", "ended after the input: 1 (--end keep"]);
-        let kept = run(&["--end", "keep"]).stderr;
-        assert!(kept.contains("out 1,") && !kept.contains("ended after the input"), "{kept}");
+        run(&[]).stderr_has(&["out 1,", "undecided at the end of the input: 1 (--end flush"]);
+        for (end, results) in [("keep", "out 1,"), ("flush", "out 2,")] {
+            let summary = run(&["--end", end]).stderr;
+            assert!(summary.contains(results) && !summary.contains("undecided at"), "{summary}");
+        }
     }
 }

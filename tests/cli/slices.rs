@@ -191,7 +191,7 @@ fn remembered_collections_take_linear_memory() {
 fn timed_sequence_keeps_all_its_runs() {
     let program = "stream Unpaid = Order as o -> not Payment where id == o.id .within(1h) .emit(id: o.id)";
     let orders: String = (0..10_050).map(|id| format!("@{id}ms Order {{ id: {id} }}\n")).collect();
-    assert_eq!(measure(program, &(orders + "@2h Payment { id: 0 }\n"), &[], &[]).stdout.lines().count(), 10_050);
+    assert_eq!(measure(program, &(orders + "@120m Payment { id: 0 }\n"), &[], &[]).stdout.lines().count(), 10_050);
 }
 
 #[test]

@@ -77,6 +77,9 @@ const PER_KEY_RUNS: [(&str, &str, &str); 4] = [
     ("0.5.0/gaps.vpl", "0.5.0/recording/input.evt", "0.5.0/gaps-spilled"),
 ];
 
+/// The stored results include the absences after the last event.
+const AS_RECORDED: &str = "--end=flush";
+
 /// Returns the results that must follow the checkpoint in a folder.
 fn rest(scratch: &Scratch, folder: &str) -> String {
     // 0.1.0 counted the minute that ends at 08:03 for the window after it.
@@ -88,7 +91,7 @@ fn rest(scratch: &Scratch, folder: &str) -> String {
 fn file_run_resumes_from_old_checkpoint() {
     let scratch = stored("stored-on-file");
     for (program, folder) in FILE_RUNS {
-        let command = ["run", program, "--input", "input.jsonl", "--checkpoint-dir", folder];
+        let command = ["run", program, "--input", "input.jsonl", "--checkpoint-dir", folder, AS_RECORDED];
         let finished = rarog_in(&scratch, &command).exits(0).stderr_has(&["resuming from checkpoint"]);
         assert!(!finished.stderr.contains("program has changed"), "{}", finished.stderr);
         assert_eq!(finished.stdout, rest(&scratch, folder));
@@ -99,7 +102,7 @@ fn file_run_resumes_from_old_checkpoint() {
 fn keyed_operators_resume_with_per_key_clocks() {
     let scratch = stored("stored-per-key");
     for (program, input, folder) in PER_KEY_RUNS {
-        let command = ["run", program, "--input", input, "--checkpoint-dir", folder];
+        let command = ["run", program, "--input", input, "--checkpoint-dir", folder, AS_RECORDED];
         let finished = rarog_in(&scratch, &command).exits(0).stderr_has(&["resuming from checkpoint"]);
         assert!(!finished.stderr.contains("program has changed"), "{}", finished.stderr);
         assert_eq!(finished.stdout, scratch.read(&format!("{folder}/rest.jsonl")), "{folder}");
@@ -113,7 +116,8 @@ fn checkpoints_that_follow_an_old_one_resume() {
     for (name, options) in [("memory", &[][..]), ("spilled", &["--state-memory", "0", "--threads", "2"])] {
         let scratch = stored(&format!("stored-continued-{name}"));
         for (program, input, folder) in file_runs.into_iter().chain(PER_KEY_RUNS) {
-            let command = [&["run", program, "--input", input, "--checkpoint-dir", folder], options].concat();
+            let command =
+                [&["run", program, "--input", input, "--checkpoint-dir", folder, AS_RECORDED], options].concat();
             let expected = rest(&scratch, folder);
             let mut printed = 0;
             for _ in 0..2 {
@@ -166,7 +170,7 @@ fn live_run_resumes_from_old_checkpoint() {
     for (program, folder) in
         [("live.vpl", "from-file"), ("0.4.0/history.vpl", "0.4.0/history"), ("0.4.0/history.vpl", "0.5.0/history")]
     {
-        let command = ["run", program, "--checkpoint-dir", folder];
+        let command = ["run", program, "--checkpoint-dir", folder, AS_RECORDED];
         let finished = rarog_in(&scratch, &command).exits(0).stderr_has(&["resuming from checkpoint"]);
         assert!(!finished.stderr.contains("program has changed"), "{}", finished.stderr);
         assert_eq!(finished.stdout, scratch.read(&format!("{folder}/rest.jsonl")));

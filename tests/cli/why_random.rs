@@ -67,8 +67,10 @@ fn reported_events_reproduce_result() {
         for (id, event) in (0..).zip(&mut events) {
             event["id"] = id.into();
         }
-        let run = |input: String| rarog(&["run", &program, "--input", &scratch.file("e.jsonl", input)]).exits(0).stdout;
-        let results = run(lines(&events));
+        let run = |input: String, end: &str| {
+            rarog(&["run", &program, "--input", &scratch.file("e.jsonl", input), "--end", end]).exits(0).stdout
+        };
+        let results = run(lines(&events), "close");
         let results: Vec<&str> = results.lines().collect();
         for index in [random.below(results.len()), results.len() - 1] {
             let answer = why(&program, &events, ["--result", &(index + 1).to_string()]);
@@ -81,7 +83,7 @@ fn reported_events_reproduce_result() {
             let result = results[index];
             let case = format!("seed {seed}: {text}\n{}\n{answer}", results[index]);
             assert_eq!(serde_json::from_str::<Value>(result).expect("JSON")["data"]["n"], named.len(), "{case}");
-            assert!(run(lines(named)).lines().any(|again| again == result), "{case}");
+            assert!(run(lines(named), "flush").lines().any(|again| again == result), "{case}");
         }
     }
 }

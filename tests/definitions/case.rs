@@ -5,9 +5,10 @@ use crate::definitions::compare::ExpectedOutputs;
 use crate::definitions::define;
 use crate::definitions::engine::{self, EngineOutput, Refused, Setting};
 use crate::definitions::events::{Event, Format};
-use crate::definitions::program::Program;
+use crate::definitions::program::{Program, Source};
 use crate::definitions::record::Output;
 use crate::definitions::text::vpl;
+use rarog_lang::input_end::InputEnd;
 
 /// A program and its input.
 #[derive(Clone, Debug)]
@@ -32,7 +33,7 @@ pub enum Verdict {
 }
 
 impl Case {
-    /// Checks the case under each of `settings`.
+    /// Checks the case under each of `settings`, and a sequence also with undecided absences.
     pub fn check(&self, settings: &[Setting]) -> Verdict {
         let text = vpl(&self.program);
         let compiled = match engine::prepare(&text) {
@@ -42,20 +43,25 @@ impl Case {
                 return Verdict::Differs(format!("the program is refused:\n{diagnostics}"));
             }
         };
-        let Some(expected) = self.expected() else { return Verdict::TooLong };
         let lines = self.format.lines(&self.events);
-        for setting in settings {
-            let answer = compiled.run(self.format, &lines, *setting);
-            if let Err(message) = answer.and_then(|answer| compare(&answer, &expected)) {
-                return Verdict::Differs(format!("with {setting:?}: {message}"));
+        let has_sequence = self.program.streams.iter().any(|stream| matches!(stream.source, Source::Sequence(_)));
+        let closing = settings.last().map(|last| Setting { end: InputEnd::Close, ..*last });
+        for settings in [settings, if has_sequence { closing.as_slice() } else { &[] }] {
+            let Some(Setting { end, .. }) = settings.first() else { continue };
+            let Some(expected) = self.expected(*end) else { return Verdict::TooLong };
+            for setting in settings {
+                let answer = compiled.run(self.format, &lines, *setting);
+                if let Err(message) = answer.and_then(|answer| compare(&answer, &expected)) {
+                    return Verdict::Differs(format!("with {setting:?}: {message}"));
+                }
             }
         }
         Verdict::Agrees
     }
 
     /// Returns the reference model's output lines and late record count, or `None` if the case is too expensive.
-    pub fn expected(&self) -> Option<(String, usize)> {
-        let outcome = define::run(&self.program, &self.events)?;
+    pub fn expected(&self, end: InputEnd) -> Option<(String, usize)> {
+        let outcome = define::run(&self.program, &self.events, end)?;
         Some((outcome.outputs.iter().map(Output::line).collect(), outcome.late))
     }
 }

@@ -36,7 +36,7 @@ pub fn all(programs: u64) {
         let rows = random.pick(&[10, 40, 150]);
         let cut = random.pick(&[None, Some(2), Some(7)]);
         let setting =
-            Setting { rows, workers: 1 + random.below(2), processes: 2 + random.below(2), cut, slice_rows: None };
+            Setting { rows, workers: 1 + random.below(2), processes: 2 + random.below(2), cut, ..Setting::PLAIN };
         assert_same(
             &run(&program, &readings, setting),
             &expected,

@@ -15,6 +15,7 @@ use rarog_dataflow::run::{CompletedChunk, Host, OutputRows, RunEnvironment};
 use rarog_dataflow::state::snapshot::{OperatorState as Kept, OperatorStates, newest_states};
 use rarog_engine::{Options, Program};
 use rarog_lang::compile::{CompileOptions, compile};
+use rarog_lang::input_end::InputEnd;
 use rarog_lang::plan::{Op, Plan};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -30,11 +31,13 @@ pub struct Setting {
     /// Restart from a checkpoint after this many chunks, changing the thread and process counts by one.
     pub cut: Option<usize>,
     pub slice_rows: Option<usize>,
+    pub end: InputEnd,
 }
 
 impl Setting {
     /// One chunk on one thread.
-    pub const PLAIN: Setting = Setting { rows: 4096, workers: 1, processes: 1, cut: None, slice_rows: None };
+    pub const PLAIN: Setting =
+        Setting { rows: 4096, workers: 1, processes: 1, cut: None, slice_rows: None, end: InputEnd::Flush };
 }
 
 /// The engine's output for an input.
@@ -158,7 +161,7 @@ impl Host for CollectingHost {
 impl Compiled {
     /// Runs the program on `lines`.
     pub fn run(&self, format: Format, lines: &str, setting: Setting) -> Result<EngineOutput, String> {
-        if let Setting { rows, workers: 1, processes: 1, cut: None, slice_rows: None } = setting {
+        if let Setting { rows, workers: 1, processes: 1, cut: None, slice_rows: None, end: InputEnd::Flush } = setting {
             return self.run_session(format, lines, rows).map_err(|error| error.to_string());
         }
         let plan = self.0.plan();
@@ -184,7 +187,7 @@ impl Compiled {
                     chunk.barrier = Barrier::AllChanges;
                 }
             }
-            self.run_segment(&host, format, segment, peers, setting.slice_rows)?;
+            self.run_segment(&host, format, segment, peers, setting)?;
             peers = peers.map(|count| if count == 1 { 2 } else { count - 1 });
             peers[0] = peers[0].min(setting.processes);
         }
@@ -216,7 +219,7 @@ impl Compiled {
         format: Format,
         chunks: VecDeque<(Chunk, Vec<u8>)>,
         [processes, threads]: [usize; 2],
-        slice_rows: Option<usize>,
+        Setting { slice_rows, end, .. }: Setting,
     ) -> Result<(), String> {
         let plan = self.0.plan();
         let chunk = chunks.front().map_or(0, |(chunk, _)| chunk.seq);
@@ -226,7 +229,7 @@ impl Compiled {
         let job = PipelineJob {
             plan: plan.clone(),
             host: host.clone(),
-            env: Arc::new(RunEnvironment { slice_rows, ..RunEnvironment::new(plan) }),
+            env: Arc::new(RunEnvironment { slice_rows, end, ..RunEnvironment::new(plan) }),
             intake: Arc::new(Lines { format, decoder: Arc::new(Decoder::new(plan)), state }),
             clock_mode: ClockMode::REPLAY,
             start: StartPoint { chunk, states, ..StartPoint::default() },

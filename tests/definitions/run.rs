@@ -5,6 +5,7 @@ use crate::definitions::engine::Setting;
 use crate::definitions::generate::{self, Area};
 use crate::definitions::shrink::shrink;
 use crate::definitions::text::vpl;
+use rarog_lang::input_end::InputEnd;
 use rarog_testkit::random;
 use std::fs;
 use std::ops::Range;
@@ -70,7 +71,7 @@ fn fail(area: Area, seed: u64, case: &Case, settings: &[Setting], message: &str)
     let small = shrink(case, settings);
     let name = format!("{area:?}-{seed}").to_lowercase();
     let folder = Path::new(env!("CARGO_TARGET_TMPDIR")).join("definitions").join(&name);
-    let (outputs, late) = small.expected().expect("the model has evaluated this case");
+    let (outputs, late) = small.expected(InputEnd::Close).expect("the model has evaluated this case");
     let lines = small.format.lines(&small.events);
     let mut files = vec![
         ("program.vpl", vpl(&small.program)),

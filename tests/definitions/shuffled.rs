@@ -5,7 +5,7 @@
 
 use crate::definitions::case::{Case, compare};
 use crate::definitions::decided::is_deterministic_when_shuffled;
-use crate::definitions::engine::{self, EngineOutput};
+use crate::definitions::engine::{self, EngineOutput, Setting};
 use crate::definitions::events::Event;
 use crate::definitions::generate::{self, Area};
 use crate::definitions::program::{Op, Program, Source, Window};
@@ -93,7 +93,7 @@ fn shuffle(events: &[Event], random: &mut Random) -> Vec<Event> {
 
 fn check(case: &Case, seed: u64) -> Result<(), String> {
     let Ok(compiled) = engine::prepare(&vpl(&case.program)) else { return Err("the program is refused".into()) };
-    let Some((outputs, late)) = case.expected() else { return Ok(()) };
+    let Some((outputs, late)) = case.expected(Setting::PLAIN.end) else { return Ok(()) };
     let expected = (by_time(&outputs), late);
     let mut random = Random::scrambled(seed);
     for setting in generate::settings(seed) {

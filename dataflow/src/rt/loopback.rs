@@ -159,8 +159,8 @@ pub(super) fn run_on_links(
     let parts = Arc::new(Mutex::new((0..processes).map(|_| VecDeque::new()).collect()));
     let run = &|process: usize, links: ProcessLinks| {
         let spill = RunSpill::new(job.env.spill.pool().cloned());
-        let own =
-            || Arc::new(RunEnvironment { slice_rows: job.env.slice_rows, spill, ..RunEnvironment::new(&job.plan) });
+        let slice_rows = job.env.slice_rows;
+        let own = || Arc::new(RunEnvironment { slice_rows, end: job.env.end, spill, ..RunEnvironment::new(&job.plan) });
         let env = if process == 0 { job.env.clone() } else { own() };
         let states = Arc::new(links.layout(threads).states_of_process(&job.plan, &job.start.states));
         let part = PipelineJob {

@@ -64,8 +64,8 @@ pub struct Counters {
     pub run_dropped: AtomicU64,
     /// Matches that end with the same event as an earlier one, in sequences that have chosen no strategy.
     pub overlapping_matches: AtomicU64,
-    /// Matches of sequences with an absence whose time ended after the last event of the input.
-    pub assumed_absences: AtomicU64,
+    /// Runs of sequences whose absence lasts beyond the last event of the input.
+    pub undecided: AtomicU64,
     /// Indexed by stream.
     pub streams: Vec<StreamCounts>,
     /// By sequence, how its runs have ended. Complete only after the last chunk.
@@ -80,7 +80,7 @@ impl Counters {
             [&self.no_row, &self.no_answer, &self.late, &self.discarded, &self.run_dropped, &self.unscored];
         let of_streams = self.streams.iter().flat_map(|of| [&of.out, &of.alerts]);
         let of_values = [&self.skipped_values, &self.rounded_numbers, &self.trailing_disorder];
-        let of_results = [&self.voided, &self.null_bodies.count, &self.split_keys];
+        let of_results = [&self.voided, &self.undecided, &self.null_bodies.count, &self.split_keys];
         of_input.into_iter().chain(of_operators).chain(of_streams).chain(of_values).chain(of_results)
     }
 }

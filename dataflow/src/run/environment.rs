@@ -9,6 +9,7 @@ use crate::state::snapshot::SnapshotRequests;
 use crate::state::spill::RunSpill;
 use crate::table::Tables;
 use crate::table::fetched::TableFetchers;
+use rarog_plan::input_end::InputEnd;
 use rarog_plan::plan::{NodeId, Plan};
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -38,6 +39,7 @@ pub struct RunEnvironment {
     pub retention: Option<Arc<Retention>>,
     /// Whether outputs have ids, so that operators keep the [causes](crate::batch::RowCause) of rows.
     pub has_ids: bool,
+    pub end: InputEnd,
     /// Set for a live run that lists its alarms.
     pub alarms: Option<Arc<AlarmUpdates>>,
     /// The snapshots with which recordings start.

@@ -10,6 +10,7 @@ use crate::{Error, Output, Program, Stats};
 use rarog_connectors::text::LineFormat;
 use rarog_dataflow::rt::{DataflowThread, PipelineJob};
 use rarog_lang::explanation::{Explanation, WhyQuery};
+use rarog_lang::input_end::InputEnd;
 use rarog_lang::plan::Plan;
 use rarog_runtime::reader::text_format;
 use rarog_runtime::run::replay::{FileInputs, InputFile, OpenInputs};
@@ -22,6 +23,7 @@ pub struct OfflineRun {
     /// The type of the events that name none.
     pub event: Option<String>,
     pub sorts: bool,
+    pub end: Option<InputEnd>,
     pub side: SideData,
 }
 
@@ -91,6 +93,7 @@ impl OfflineRun {
         }
         let mut inputs = self.side.inputs(&plan)?;
         inputs.events.sorts = self.sorts;
+        inputs.end = self.end;
         for data in &self.events {
             match data {
                 InputData::Memory(events) => inputs.events.memory.push(events.clone()),

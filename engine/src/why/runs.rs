@@ -343,6 +343,12 @@ impl<'t> RunExplainer<'_, 't> {
             RunChange::Ended(RunEnd::Dropped) => {
                 return (StepOutcome::Dropped, "its run was dropped, as the oldest beyond .max_runs".into());
             }
+            RunChange::Ended(RunEnd::Open) => {
+                return (
+                    StepOutcome::Waiting,
+                    format!("its run is undecided, because the input ends before {awaited}"),
+                );
+            }
             RunChange::Ended(_) => {
                 let Some(blocker) = self.blocker(run) else {
                     let cause = if self.sequence.starts_with_absence() {

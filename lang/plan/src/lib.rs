@@ -13,6 +13,7 @@ pub mod evt;
 pub mod field_name;
 pub mod hash;
 pub mod identity;
+pub mod input_end;
 pub mod limits;
 mod locals;
 pub mod model;

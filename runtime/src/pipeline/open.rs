@@ -36,6 +36,7 @@ use rarog_dataflow::clock::{ClockMode, InputMode};
 use rarog_dataflow::rt::PipelineJob;
 use rarog_dataflow::run::RunEnvironment;
 use rarog_dataflow::state::spill::RunSpill;
+use rarog_plan::input_end::InputEnd;
 use rarog_plan::plan::Plan;
 use std::mem::take;
 use std::sync::{Arc, Weak};
@@ -195,6 +196,7 @@ impl<'o> Opening<'o> {
                 .map(|budget| budget.retention(ClockMode::live(wiring.idle.len()), beginning.start.state_bytes())),
             alarms: alarms.as_ref().map(|_| Arc::default()),
             has_ids: context.output.is_observed() || wiring.sinks.iter().any(|end| end.setup.sends_messages()),
+            end: options.end,
             slice_rows: options.chunk_rows,
             spill: RunSpill::new(options.spill.clone()),
             ..RunEnvironment::new(&plan)
@@ -268,7 +270,7 @@ impl<'o> Opening<'o> {
             chunk_rows: options.chunk_rows.unwrap_or(intake::CHUNK_ROWS * chunk_scale(members(options))),
             pace: self.env.pace.clone(),
             checkpoints: self.checkpoints.clone(),
-            keeps_time: options.keeps_time,
+            keeps_time: options.end == InputEnd::Keep,
             reads_past: options.period.is_some(),
             member: options.member.clone().map(|member| member as _),
             alarms: self.alarms.clone(),

@@ -9,6 +9,7 @@ use rarog_connectors::client_identity::SuccessorCheck;
 use rarog_connectors::period::Period;
 use rarog_dataflow::observe::trace::RetentionBudget;
 use rarog_dataflow::state::spill::SpillPool;
+use rarog_plan::input_end::InputEnd;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -33,8 +34,8 @@ pub struct PipelineOptions {
     pub filter_folder: Option<PathBuf>,
     /// Whether files are sorted by event time.
     pub sorts: bool,
-    /// Whether event time stops at the last event when all files have ended.
-    pub keeps_time: bool,
+    /// Applies when all sources have ended.
+    pub end: InputEnd,
     /// Detects a takeover of the client ids.
     pub successor: Option<SuccessorCheck>,
     /// Set if the pipeline runs on several workers.

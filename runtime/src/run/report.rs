@@ -213,10 +213,10 @@ impl RunReport {
                 count(&env.counters.overlapping_matches)
             ));
         }
-        if count(&env.counters.assumed_absences) > 0 {
+        if count(&env.counters.undecided) > 0 {
             line(format!(
-                "matches of absences whose time ended after the input: {} (--end keep leaves them open)",
-                count(&env.counters.assumed_absences)
+                "absences undecided at the end of the input: {} (--end flush fires them)",
+                count(&env.counters.undecided)
             ));
         }
         if count(&env.counters.run_dropped) > 0 {

@@ -64,7 +64,7 @@ impl<'a> ResultComparer<'a> {
             Some(period) => ComparedOn::Past(ComparedPeriod {
                 since: text(period.since).to_string(),
                 until: period.until.map(|until| text(until).to_string()),
-                keeps_time: input.keeps_time(),
+                end: input.end.unwrap_or_default(),
             }),
             None if input.input.is_empty() => return Ok(None),
             None => ComparedOn::Files(input),

@@ -92,6 +92,13 @@ impl<'p> Chain<'p> {
         matches!(&self.front, Front::Join(join) if join.is_over_budget())
     }
 
+    /// Leaves the absences that last beyond `time` undecided.
+    pub fn end_input_at(&mut self, time: i128) {
+        if let Front::Sequence(sequence) = &mut self.front {
+            sequence.known_until = time;
+        }
+    }
+
     /// Processes a record and returns the last stage's output.
     pub fn take(&mut self, from: &str, record: Rec) -> Vec<Rec> {
         self.take_all([(from.into(), record)], false)

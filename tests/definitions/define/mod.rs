@@ -22,6 +22,7 @@ use crate::definitions::program::{FieldType, Op, Program, Source, Stream, Window
 use crate::definitions::record::{Output, Rec};
 use crate::definitions::value::V;
 use chain::Chain;
+use rarog_lang::input_end::InputEnd;
 use std::collections::{BTreeMap, VecDeque};
 
 /// A watermark before the first record.
@@ -67,7 +68,7 @@ struct Run<'p> {
 }
 
 /// Runs a program. Returns `None` if it exceeds the work limit.
-pub fn run(program: &Program, events: &[Event]) -> Option<Outcome> {
+pub fn run(program: &Program, events: &[Event], end: InputEnd) -> Option<Outcome> {
     let chain = |stream| Chain::new(stream, reads_sessions(program, stream), is_delayed(program, stream));
     let chains = program.streams.iter().map(chain).collect();
     let mut run = Run { program, chains, outcome: Outcome::default(), clock: BEFORE };
@@ -77,6 +78,11 @@ pub fn run(program: &Program, events: &[Event]) -> Option<Outcome> {
         run.fire();
         if run.chains.iter().any(Chain::is_over_budget) {
             return None;
+        }
+    }
+    if end == InputEnd::Close {
+        for chain in &mut run.chains {
+            chain.end_input_at(run.clock);
         }
     }
     run.clock = END;

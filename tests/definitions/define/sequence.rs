@@ -87,6 +87,8 @@ pub struct Matching<'p> {
     absences: Vec<(Vec<V>, usize, i64)>,
     /// The events that older runs have used to complete a leading AND.
     used_by_and: Vec<u64>,
+    /// Nothing is known of the events after this time.
+    pub known_until: i128,
 }
 
 impl<'p> Matching<'p> {
@@ -110,6 +112,7 @@ impl<'p> Matching<'p> {
             used,
             absences,
             used_by_and,
+            known_until: i128::MAX,
         }
     }
 
@@ -184,8 +187,10 @@ impl<'p> Matching<'p> {
                 return;
             };
             let run = self.runs.remove(index);
-            match self.scan(&run).wait {
-                _ if !self.is_alive(&run) => {}
+            let scan = self.scan(&run);
+            let needs_absence = !is_deadline || !scan.guards.is_empty() && !(scan.guards_iteration && scan.drops);
+            match scan.wait {
+                _ if !self.is_alive(&run) || needs_absence && end > self.known_until => {}
                 Some(wait) if !is_deadline => self.pass_absence(run, wait, end as i64),
                 _ => self.end(&run, end as i64),
             }

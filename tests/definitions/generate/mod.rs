@@ -20,6 +20,7 @@ use crate::definitions::engine::{Setting, has_error};
 use crate::definitions::program::{FieldType, Program, Source, Stream};
 use crate::definitions::text::vpl;
 use pace::Pace;
+use rarog_lang::input_end::InputEnd;
 use rarog_testkit::Random;
 
 /// The part of the language under test.
@@ -91,7 +92,7 @@ pub fn case(area: Area, seed: u64) -> Case {
             let (events, format) = events::make(&mut random, &program, pace);
             let mut case = Case { program, events, format };
             // Joins of joins have many more rows than there are events.
-            while matches!(area, Area::Joins | Area::Late) && case.expected().is_none() {
+            while matches!(area, Area::Joins | Area::Late) && case.expected(InputEnd::Flush).is_none() {
                 case.events.truncate(case.events.len() / 2);
             }
             return case;
@@ -110,7 +111,7 @@ pub fn settings(seed: u64) -> Vec<Setting> {
         workers: [1, 2, 4, 1, 2][at % 5],
         processes: [1, 2, 3][at % 3],
         cut: cut.map(|chunks| chunks * 7usize.div_ceil(rows)),
-        slice_rows: None,
+        ..Setting::PLAIN
     };
     let sliced =
         Setting { rows: [4096, 20][at / 7 % 2], cut: None, slice_rows: Some([1, 2, 1, 5][at / 2 % 4]), ..other };

@@ -10,6 +10,7 @@ pub mod tables;
 use crate::definitions::compare::ExpectedOutputs;
 use crate::definitions::define;
 use crate::definitions::record::Output;
+use rarog_lang::input_end::InputEnd;
 use rarog_lang::parser::parse;
 use rarog_testkit::checkout;
 use std::fs;
@@ -53,7 +54,8 @@ fn check(folder: &Path) -> Option<Result<(), String>> {
         (None, Some(lines)) => input::jsonl(&lines)?,
         (None, None) => return None,
     };
-    let outcome = define::run(&program, &events)?;
+    let flushes = read("options.txt").is_some_and(|options| options.contains("--end flush"));
+    let outcome = define::run(&program, &events, if flushes { InputEnd::Flush } else { InputEnd::Close })?;
     let lines: String = outcome.outputs.iter().map(Output::line).collect();
     let late = read("expected_dead.jsonl").map_or(Some(0), |dead| input::late(&dead))?;
     let agreed = || {

@@ -4,6 +4,7 @@ use super::programs;
 use crate::definitions::define;
 use crate::definitions::events::Event;
 use crate::definitions::value::{SECOND, V};
+use rarog_lang::input_end::InputEnd;
 use rarog_lang::parser::parse;
 
 /// A stream's source text, its input, and the expected values and times (in s).
@@ -100,7 +101,7 @@ fn run(source: &str, input: &str) -> define::Outcome {
     assert!(problems.is_empty(), "{source}: {problems:?}");
     let program = programs::from_ast(&tree).unwrap_or_else(|| panic!("{source} is not supported by the model"));
     let events: Vec<_> = input.split(' ').map(event).collect();
-    define::run(&program, &events).expect("a table has few records")
+    define::run(&program, &events, InputEnd::Flush).expect("a table has few records")
 }
 
 /// Values of the outputs with their times.

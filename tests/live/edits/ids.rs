@@ -14,7 +14,10 @@ fn ids(broker: &Broker, directory: &Directory, input: &str, streams: &str, count
     directory.write("in.jsonl", input);
     let outputs = Outputs::of(broker);
     let connectors = format!("connector log = file(path: \"DIR/in.jsonl\")\n{}", mqtt_connector("out", broker.port()));
-    directory.run(&format!("{connectors}\nstream In = Order .from(log)\n{streams} .to(out, topic: \"out/a\")"), "");
+    directory.run(
+        &format!("{connectors}\nstream In = Order .from(log)\n{streams} .to(out, topic: \"out/a\")"),
+        "--end flush",
+    );
     assert!(outputs.0.wait_until(super::TIMEOUT, |seen| seen.len() == count), "{streams}");
     outputs.0.seen().into_iter().filter_map(|output| output.id).collect()
 }

@@ -1,6 +1,7 @@
 //! Running the deployed and an edited program on the same past input.
 
 use crate::types::{ConnectorView, Moment};
+use rarog_lang::input_end::InputEnd;
 use rarog_model::ids::Uuid;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -23,9 +24,8 @@ pub struct ComparedPeriod {
     /// Like `since`. The default is now.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub until: Option<String>,
-    /// Whether windows and deadlines that are open at the end stay open.
     #[serde(default)]
-    pub keeps_time: bool,
+    pub end: InputEnd,
 }
 
 /// Two programs for a worker to compare.

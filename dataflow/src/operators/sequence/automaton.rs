@@ -117,6 +117,8 @@ pub struct AutomatonState {
     pub alternative: usize,
     /// The matchers that cancel a run: every `.not` and the active guards.
     pub guards: Vec<usize>,
+    /// Whether the event of a `not` step would take back the run, or an iteration that its match includes.
+    pub is_in_absence: bool,
     /// The matchers that switch to another state without a capture.
     pub switches: Vec<(usize, StepSwitch)>,
     pub candidates: Vec<Candidate>,
@@ -221,7 +223,6 @@ pub struct Automaton {
     pub ends_other_runs: bool,
     /// Whether matches overlap only because that is the default.
     pub may_overlap_unnoticed: bool,
-    pub ends_in_absence: bool,
     /// Whether several matches can have the same first record, and end together.
     pub has_rival_matches: bool,
     /// Whether no step has a group, an AND, a wait, a note, a prefix test or a leading absence to attend to.
@@ -262,10 +263,6 @@ impl Automaton {
             only_captures: false,
             has_rival_matches: forks || sequence.each,
             may_overlap_unnoticed: sequence.skip.is_none() && !forks && !sequence.each,
-            ends_in_absence: sequence
-                .alternatives
-                .iter()
-                .any(|steps| matches!(steps.last(), Some(Element::Absence(_)))),
         };
         // In strict mode, every record scans all runs of its key, as does one that matches a `.not` without an
         // equality.
@@ -441,6 +438,8 @@ impl Automaton {
         let mut state = AutomatonState {
             alternative: of.alternative,
             guards: nots.iter().chain(of.guards.iter().flat_map(|element| &matchers[*element])).copied().collect(),
+            is_in_absence: !of.guards.is_empty()
+                || of.drops.is_none() && of.switches.iter().any(|switch| switch.drops.is_some()),
             switches: of.switches.iter().map(switch).collect(),
             candidates: of
                 .candidates

@@ -125,10 +125,8 @@ pub struct SequenceDetector {
     pub(super) has_ids: bool,
     /// The matches since the last chunk that end with the same record as an earlier one.
     overlapping: u64,
-    /// Once the input has ended, its highest event time.
-    input_end: i64,
-    /// The matches since the last chunk whose absence has ended after that.
-    assumed: u64,
+    /// An absence that lasts beyond this time is undecided.
+    pub(super) known_until: i64,
     /// Runs that the record may advance.
     pub(super) touched: Vec<u32>,
     /// Whether the record is used up by a leading AND, usually because it has completed one.
@@ -187,8 +185,7 @@ impl SequenceDetector {
             ordinal: (Arrival::default(), 0),
             has_ids: false,
             overlapping: 0,
-            input_end: FOREVER,
-            assumed: 0,
+            known_until: FOREVER,
             touched: Vec::new(),
             pending: Vec::new(),
             captured_by_lead: false,
@@ -232,14 +229,6 @@ impl SequenceDetector {
             tracer.parts_column(at, std::mem::take(&mut trace.matches))
         });
         let rows = self.items.rows(parts, context)?;
-        if self.assumed > 0 {
-            context
-                .shared
-                .env
-                .counters
-                .assumed_absences
-                .fetch_add(std::mem::take(&mut self.assumed), Ordering::Relaxed);
-        }
         if self.overlapping > 0 {
             context
                 .shared
@@ -478,9 +467,6 @@ impl SequenceDetector {
                 context,
             );
         }
-        if time == FOREVER {
-            self.input_end = progress.highest;
-        }
         let is_over = |end: i64| end < time || time == FOREVER;
         loop {
             let first = self.deadlines.front().copied();
@@ -526,18 +512,24 @@ impl SequenceDetector {
         let began = at.began.at_deadline();
         let reports = state.reports;
         let drops = state.drops;
+        let is_undecided = state.is_in_absence && time > self.known_until;
         self.consumed = 0;
         if let Some(trace) = &mut self.trace {
             trace.cause = (None, time);
         }
-        if reports && !self.is_void(run, time, context) && !self.is_cancelled(run, time, progress) {
+        if !reports {
+            self.count_end(run, RunEnd::Expired, context);
+        } else if self.is_void(run, time, context) || self.is_cancelled(run, time, progress) {
+            self.count_end(run, RunEnd::Cancelled, context);
+        } else if is_undecided {
+            context.shared.env.counters.undecided.fetch_add(1, Ordering::Relaxed);
+            self.count_end(run, RunEnd::Open, context);
+        } else {
             let pos = reached(progress, time.saturating_add(1), 0);
             if let Some(group) = drops {
                 self.drop_iteration(run, group);
             }
             self.complete(run, &MatchEnd { time, pos, began, cause: None }, context);
-        } else {
-            self.count_end(run, if reports { RunEnd::Cancelled } else { RunEnd::Expired }, context);
         }
         self.end_one(run);
         self.end_consumed(partition, context);
@@ -595,7 +587,6 @@ impl SequenceDetector {
         let view = self.store.matched(run, time);
         self.items.push(MatchPosition { pos, time, rank }, &view, &mut self.interpreter);
         self.overlapping += u64::from(self.ordinal.1 > 0 && self.automaton.may_overlap_unnoticed);
-        self.assumed += u64::from(time > self.input_end && self.automaton.ends_in_absence);
         if self.trace.is_some() {
             self.trace_match(run);
         }

@@ -53,12 +53,13 @@ use crate::observe::gauge::StateFootprint;
 use crate::state::heap_size::{HeapSize, heap_size};
 use crate::state::snapshot::{OperatorState, SnapshotError, SnapshotReader, SnapshotWriter};
 use crate::state::sparse::CompactionTrigger;
-use crate::state::time::NEVER;
+use crate::state::time::{FOREVER, NEVER};
 pub use absences::without_history;
 pub use automaton::Automaton;
 use detector::{IncomingRecord, SequenceDetector};
 use look_ahead::LookAhead;
 use rarog_plan::identity::StateEdit;
+use rarog_plan::input_end::InputEnd;
 use rarog_plan::plan::{Op, Sequence as Plan};
 pub use record_queue::port_conditions;
 use record_queue::{EventBatch, RecordQueue};
@@ -207,6 +208,9 @@ impl Operator for Sequence {
         self.detector.items.chunk = chunk.seq;
         self.detector.has_ids = context.has_ids();
         self.detector.gaps.clone_from(progress.gaps);
+        if progress.after_chunk() == FOREVER && context.shared.env.end != InputEnd::Flush {
+            self.detector.known_until = self.detector.known_until.min(progress.highest);
+        }
         self.detector.merge_deadlines(progress.last());
         let mut batches = Vec::new();
         let records = ports.iter().flatten().map(Rows::len).sum();

@@ -12,6 +12,7 @@ use crate::observe::trace::{RunChange, RunEnd};
 use rarog_plan::plan::StepWait;
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
+use std::sync::atomic::Ordering;
 
 /// Ordered by time, then by the age of the run.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -84,6 +85,12 @@ impl SequenceDetector {
             self.end_with_followers(run, RunEnd::Cancelled, context);
         } else if self.is_cancelled(run, time, progress) {
             self.end_with_followers(run, RunEnd::Cancelled, context);
+        } else if time > self.known_until {
+            if wait.emits || wait.next.is_none_or(|next| self.automaton.states[next as usize].reports) {
+                let runs = 1 + self.store.runs.followers(run).count() as u64;
+                context.shared.env.counters.undecided.fetch_add(runs, Ordering::Relaxed);
+            }
+            self.end_with_followers(run, RunEnd::Open, context);
         } else {
             let pos = reached(progress, time.saturating_add(1), 0);
             self.pass_absence(

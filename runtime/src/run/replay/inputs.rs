@@ -15,6 +15,7 @@ use rarog_dataflow::run::{Host, RunEnvironment};
 use rarog_dataflow::state::files;
 use rarog_dataflow::state::spill::{RunSpill, SpillPool};
 use rarog_dataflow::text::TextFormat;
+use rarog_plan::input_end::InputEnd;
 use rarog_plan::plan::{NodeId, Plan};
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -38,8 +39,8 @@ pub struct FileInputs {
     pub is_offline: bool,
     /// See [`ReplayStart::cancel`].
     pub cancel: Arc<Stop>,
-    /// Whether event time stays unchanged at the end of the input. By default, this applies only to recordings.
-    pub keeps_time: Option<bool>,
+    /// By default, that of a recording is [`InputEnd::Keep`].
+    pub end: Option<InputEnd>,
     /// The maximum number of records per chunk, except in a recording.
     pub batch_rows: Option<usize>,
     /// The memory budget of keyed state. Without it, all state stays in memory.
@@ -111,20 +112,21 @@ impl FileInputs {
         let plan = reader.as_ref().map_or_else(|| Arc::new(plan.clone()), |reader| reader.plan().clone());
         let clock_mode = reader.as_ref().map_or(ClockMode::REPLAY, RecordingReader::clock_mode);
         let spill = RunSpill::new(self.spill.clone());
+        let end = self.end.unwrap_or(if reader.is_some() { InputEnd::Keep } else { InputEnd::Close });
         let env = RunEnvironment {
+            end,
             has_ids: context.output.is_observed(),
             slice_rows: self.batch_rows,
             spill,
             fetchers: fetchers.into(),
             ..RunEnvironment::new(&plan)
         };
-        let keeps_time = self.keeps_time.unwrap_or(reader.is_some());
         let pace = env.pace.clone();
         let from = ReplayStart {
             chunk: start.chunk,
             tables,
             pace,
-            keeps_time,
+            keeps_time: end == InputEnd::Keep,
             cancel: self.cancel.clone(),
             dataset: self.dataset.clone(),
             places: self.places.clone(),

@@ -17,6 +17,7 @@ use rarog_api::limits::BATCH_BODY_BYTES;
 use rarog_api::types::{
     ComparedPeriod, Comparison, ComparisonReport, ComparisonRequest, ComparisonState, ResultExample, StreamComparison,
 };
+use rarog_lang::input_end::InputEnd;
 use rarog_model::ids::Uuid;
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
@@ -50,7 +51,7 @@ pub(super) fn fields(form: &EditorForm) -> Html {
 
 pub(super) async fn start(rest: &RestClient, form: &EditorForm) -> Result<Redirect, PageError> {
     let since = if form.since.trim().is_empty() { DEFAULT_SINCE } else { form.since.trim() };
-    let period = ComparedPeriod { since: since.into(), until: None, keeps_time: false };
+    let period = ComparedPeriod { since: since.into(), until: None, end: InputEnd::Close };
     let request = ComparisonRequest { source: form.source.clone(), connectors: Vec::new(), period };
     let Comparison { id, worker_id, .. } = rest.post(&format!("{}/comparisons", pipeline_path(form)?), request).await?;
     let pipeline = format!("{}/{}", form.group.trim(), form.name.trim());

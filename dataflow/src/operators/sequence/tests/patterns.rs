@@ -12,6 +12,7 @@ use crate::rt::{Intake, PipelineJob, PullResult, StartPoint};
 use crate::run::{CompletedChunk, Host, RunEnvironment};
 use crate::state::snapshot::{OperatorState, SnapshotReader, SnapshotWriter};
 use parking_lot::Mutex;
+use rarog_plan::input_end::InputEnd;
 use rarog_plan::plan::*;
 use rarog_plan::value::text::to_text;
 use rarog_plan::value::{Type, Value};
@@ -171,7 +172,7 @@ pub fn context(mut sequence: Sequence, out_of_order: i64) -> OperatorContext {
         }],
         ..Plan::default()
     };
-    let env = Arc::new(RunEnvironment::new(&plan));
+    let env = Arc::new(RunEnvironment { end: InputEnd::Flush, ..RunEnvironment::new(&plan) });
     let clock_mode = ClockMode::REPLAY;
     let job = PipelineJob {
         plan: Arc::new(plan),
