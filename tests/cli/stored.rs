@@ -102,7 +102,7 @@ fn file_run_resumes_from_old_checkpoint() {
 fn keyed_operators_resume_with_per_key_clocks() {
     let scratch = stored("stored-per-key");
     for (program, input, folder) in PER_KEY_RUNS {
-        let command = ["run", program, "--input", input, "--checkpoint-dir", folder, AS_RECORDED];
+        let command = ["run", program, "--input", input, "--checkpoint-dir", folder];
         let finished = rarog_in(&scratch, &command).exits(0).stderr_has(&["resuming from checkpoint"]);
         assert!(!finished.stderr.contains("program has changed"), "{}", finished.stderr);
         assert_eq!(finished.stdout, scratch.read(&format!("{folder}/rest.jsonl")), "{folder}");
@@ -116,8 +116,8 @@ fn checkpoints_that_follow_an_old_one_resume() {
     for (name, options) in [("memory", &[][..]), ("spilled", &["--state-memory", "0", "--threads", "2"])] {
         let scratch = stored(&format!("stored-continued-{name}"));
         for (program, input, folder) in file_runs.into_iter().chain(PER_KEY_RUNS) {
-            let command =
-                [&["run", program, "--input", input, "--checkpoint-dir", folder, AS_RECORDED], options].concat();
+            let end = if input.contains("recording") { "--end=keep" } else { AS_RECORDED };
+            let command = [&["run", program, "--input", input, "--checkpoint-dir", folder, end], options].concat();
             let expected = rest(&scratch, folder);
             let mut printed = 0;
             for _ in 0..2 {
