@@ -360,6 +360,10 @@ pub trait MessageSource: Send + Sync {
         None
     }
 
+    fn pings(&self) -> Option<&dyn Pings> {
+        None
+    }
+
     fn partitioned(&self) -> Option<&dyn Partitions> {
         None
     }
@@ -410,6 +414,18 @@ pub trait Responder {
 
     /// Returns whether the senders of all messages up to this one have their responses.
     fn has_answered(&self, receipt: Receipt) -> bool;
+}
+
+/// A source that tells a quiet server from a stalled link by asking it.
+pub trait Pings {
+    /// Sends a ping. The source calls [`SourceHooks::wake`] when it is answered.
+    fn ping(&self);
+
+    /// Returns whether the last ping has its answer, and [`MessageSource::receive`] has returned all messages before that.
+    fn is_answered(&self) -> bool;
+
+    /// Begins a [backlog](MessageSource::backlog), because the link has stalled. It lasts until after the next answer.
+    fn begin_backlog(&self);
 }
 
 /// The state of the messages that a server has queued for a source.

@@ -33,6 +33,8 @@ pub(super) struct BacklogWatch {
     /// The number of messages since the previous sample.
     arrivals: u32,
     slack: Duration,
+    /// Whether nothing gets through, so that room in the window says nothing.
+    pub(super) is_link_stalled: bool,
     /// The number of messages that the source had received when the backlog ended.
     pub(super) end: Option<u64>,
 }
@@ -56,12 +58,16 @@ impl BacklogWatch {
         let is_full = self.unacknowledged == self.peak && self.peak as usize >= MIN_WINDOW;
         let begins = self.end.is_some() && is_full && silence() >= STALL;
         if begins {
-            self.end = None;
-            self.slack = Duration::ZERO;
-            self.sampled_peak = self.peak;
-            self.arrivals = 0;
+            self.begin();
         }
         begins
+    }
+
+    pub(super) fn begin(&mut self) {
+        self.end = None;
+        self.slack = Duration::ZERO;
+        self.sampled_peak = self.peak;
+        self.arrivals = 0;
     }
 
     /// Accounts for one [`SAMPLE_INTERVAL`] in which the source was subscribed and reading. `received` is the number of
@@ -69,7 +75,7 @@ impl BacklogWatch {
     pub(super) fn sample(&mut self, received: u64) {
         let has_grown = std::mem::replace(&mut self.sampled_peak, self.peak) < self.peak;
         let is_burst = std::mem::take(&mut self.arrivals) >= BURST_MESSAGES;
-        if self.unacknowledged < self.peak.max(1) || has_grown {
+        if !self.is_link_stalled && (self.unacknowledged < self.peak.max(1) || has_grown) {
             self.slack += if is_burst { SAMPLE_INTERVAL / BURST_DIVISOR } else { SAMPLE_INTERVAL };
         }
         if self.slack >= SLACK {

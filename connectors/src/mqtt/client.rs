@@ -206,7 +206,7 @@ impl Connection {
             (Request::Acknowledge(_), _) => SentPacket::Acknowledgements(1),
             (Request::Publish(..), _) => SentPacket::Publish(packet_id),
             (Request::Disconnect, _) => SentPacket::Disconnect,
-            (Request::Subscribe(..) | Request::Unsubscribe(_), _) => return Ok(()),
+            (Request::Subscribe(..) | Request::Unsubscribe(_) | Request::Ping, _) => return Ok(()),
         };
         self.events.push_back(LinkEvent::Written(sent));
         Ok(())
@@ -313,6 +313,10 @@ impl Requests {
             return Err(ConnectionClosed);
         }
         self.send(Request::Publish(output, mark)).await
+    }
+
+    pub(crate) async fn ping(&self) -> Result<(), ConnectionClosed> {
+        self.send(Request::Ping).await
     }
 
     /// Queues a DISCONNECT.

@@ -46,6 +46,8 @@ pub(super) enum Request {
     Acknowledge(u16),
     /// An output, and the mark of its echo.
     Publish(Output, Option<String>),
+    /// Unlike the pings of the keep-alive, it does not time out.
+    Ping,
     Disconnect,
 }
 
@@ -127,6 +129,7 @@ impl PacketCodec {
         match (request, self.protocol) {
             (Request::Publish(message, mark), _) => return self.publish(message, mark.as_deref(), pkid, output),
             (Request::Acknowledge(packet_id), _) => output.put_u32(0x4002_0000 | u32::from(*packet_id)),
+            (Request::Ping, _) => output.put_slice(&PING),
             (Request::Disconnect, _) => output.put_u16(0xE000),
             (Request::Subscribe(SubscribeRequest { filters, retained, is_tagged }), Protocol::V5) => {
                 let properties =

@@ -9,7 +9,8 @@ use super::{
 use crate::access::Resource;
 use crate::connector::{
     Backlog, BrokerSession, ConnectionError, ConnectionState, LeftSession, LostMessages, MessageCounts, MessageSource,
-    OpenConnectorSource, OutcomeHook, Sink, SinkHooks, SinkSetup, SourceHooks, SourceSetup, SourceUnits, StateHook,
+    OpenConnectorSource, OutcomeHook, Pings, Sink, SinkHooks, SinkSetup, SourceHooks, SourceSetup, SourceUnits,
+    StateHook,
 };
 use crate::error::OpenError;
 use crate::message::{Message, Outcome, Output, Receipt, RefusedOutput, ResumeState, Ticket};
@@ -179,6 +180,10 @@ impl MessageSource for MqttSource {
             "a row on {topic:?} arrived with QoS 0: while the pipeline is disconnected, its table misses deletions \
              and rows that are not retained; publish rows with QoS 1"
         ))
+    }
+
+    fn pings(&self) -> Option<&dyn Pings> {
+        Some(self)
     }
 
     fn is_drained(&self) -> bool {

@@ -11,6 +11,7 @@
 //! further ones on that connection are skipped too.
 
 mod inbox;
+mod pings;
 mod read_pace;
 mod requests;
 mod session;
@@ -42,7 +43,7 @@ pub struct MqttSource {
 
 impl MqttSource {
     /// Starts connecting and subscribing. `wake` is called when messages arrive in an empty buffer, when a backlog
-    /// begins or ends, and when the source ends; it runs on a shared I/O thread and must not block.
+    /// begins or ends, when a ping is answered, and when the source ends; it runs on a shared I/O thread and must not block.
     pub fn start(
         mut config: SourceConfig,
         wake: impl Fn() + Send + Sync + 'static,
@@ -70,6 +71,7 @@ impl MqttSource {
             acks: Notify::new(),
             replies: Notify::new(),
             backlog_begun: Notify::new(),
+            ping_wanted: Notify::new(),
             wake: Box::new(wake),
             on_loss: OnceLock::new(),
             handover: config.handover_marker().cloned(),
@@ -185,7 +187,7 @@ impl MqttSource {
             // Messages after the marker hold back the watermark, but not the other sessions.
             return inner.inbox.is_empty() && !self.is_drained();
         }
-        inner.backlog.end.is_some_and(|end| inner.counters.received >= end + inner.inbox.len() as u64)
+        inner.backlog.end.is_some_and(|end| inner.has_returned(end))
     }
 
     /// Returns whether all sessions of its handover are acknowledged up to the marker.

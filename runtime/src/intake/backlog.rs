@@ -1,8 +1,9 @@
-//! Tracks the backlog of each endpoint: the messages that waited at its server during a restart or a disconnection.
+//! Tracks the backlog of each endpoint: the messages that waited at its server during a restart, a disconnection or a stall.
 //!
 //! The connector reports where a backlog ends. Invariant: while a backlog may hold records without a timestamp, every
 //! chunk marks it as unread, so that no absence fires (ADR 17). Records with timestamps need no such wait.
 
+use super::clocks::LinkNeed;
 use super::{IntakeState, LiveIntake};
 use crate::source::{ChunkBody, MessageBatch, MessageTimer, OpenSource};
 use crate::support::clock::format_age;
@@ -101,7 +102,17 @@ impl LiveIntake {
 
     /// Checks whether an endpoint's next messages belong to a backlog.
     pub(super) fn poll_backlog(&self, state: &mut IntakeState, inlet: usize, now: Instant) {
-        let Some(backlog) = state.sources[inlet].messages().map(|source| source.backlog()) else { return };
+        let Some(source) = state.sources[inlet].messages() else { return };
+        if let Some(pings) = source.pings() {
+            let is_answered = pings.is_answered();
+            let need = self.clocks.lock().listen(inlet, is_answered, now);
+            match need {
+                LinkNeed::Nothing => {}
+                LinkNeed::Ping => pings.ping(),
+                LinkNeed::Backlog => pings.begin_backlog(),
+            }
+        }
+        let backlog = source.backlog();
         let is_unread = backlog == Backlog::Unread;
         if is_unread == state.backlogs.is_unread(inlet) {
             return;

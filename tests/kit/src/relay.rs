@@ -8,7 +8,7 @@
 use std::io::{Read, Write};
 use std::net::{Ipv4Addr, Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, RwLock};
 use std::thread;
 
 /// A dedicated proxy for one client of a broker.
@@ -23,6 +23,8 @@ pub struct Relay {
 struct Link {
     is_cut: AtomicBool,
     clients: Mutex<Vec<TcpStream>>,
+    /// Held for writing while nothing passes.
+    passage: RwLock<()>,
 }
 
 impl Relay {
@@ -52,7 +54,8 @@ impl Relay {
                 known.push(client.try_clone().expect("the socket is open"));
                 drop(known);
                 let broker = broker.clone();
-                thread::spawn(move || relay(client, &broker));
+                let link = of_clients.clone();
+                thread::spawn(move || relay(client, &broker, link));
             }
         });
         Relay { address, closing, link }
@@ -70,6 +73,11 @@ impl Relay {
     /// Lets clients reach the broker again.
     pub fn heal(&self) {
         self.link.is_cut.store(false, Ordering::SeqCst);
+    }
+
+    /// Keeps the connections open, but passes nothing on until the result is dropped.
+    pub fn stall(&self) -> impl Sized {
+        self.link.passage.write().expect("not poisoned")
     }
 
     /// Returns the relay's port.
@@ -91,19 +99,20 @@ impl Drop for Relay {
     }
 }
 
-fn relay(client: TcpStream, broker: &str) {
+fn relay(client: TcpStream, broker: &str, link: Arc<Link>) {
     let both = || Some((client.try_clone().ok()?, TcpStream::connect(broker).ok()?));
     let Some((from_client, to_broker)) = both() else { return close_gracefully(client) };
     let Ok(from_broker) = to_broker.try_clone() else { return close_gracefully(client) };
     for stream in [&from_client, &to_broker] {
         stream.set_nodelay(true).expect("the socket is open");
     }
+    let up_link = link.clone();
     let up = thread::spawn(move || {
-        copy(from_client, &to_broker);
+        copy(from_client, &to_broker, &up_link);
         // Forward the client's EOF.
         drop(to_broker.shutdown(Shutdown::Write));
     });
-    copy(from_broker, &client);
+    copy(from_broker, &client, &link);
     close_gracefully(client);
     up.join().expect("copying does not panic");
 }
@@ -116,10 +125,11 @@ fn close_gracefully(mut client: TcpStream) {
 }
 
 /// Copies until EOF, discarding the data after a write error.
-fn copy(mut from: TcpStream, mut to: &TcpStream) {
+fn copy(mut from: TcpStream, mut to: &TcpStream, link: &Link) {
     let mut buffer = vec![0; 64 << 10];
     let mut is_open = true;
     while let Ok(read @ 1..) = from.read(&mut buffer) {
+        drop(link.passage.read());
         is_open = is_open && to.write_all(&buffer[..read]).is_ok();
     }
 }

@@ -7,6 +7,7 @@ mod enrich;
 mod misses;
 mod names;
 mod secrets;
+mod stalls;
 mod tables;
 mod topics;
 mod unusable;

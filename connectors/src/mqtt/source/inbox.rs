@@ -1,5 +1,6 @@
 //! The buffer between the connection of an MQTT source and its caller: admits, skips or drops each message.
 
+use super::pings::Ping;
 use crate::buffer_budget::BufferedBytes;
 use crate::io_threads::may_block;
 use crate::message::{Message, Output, Receipt};
@@ -44,6 +45,7 @@ pub(super) struct SharedInbox {
     /// Notified when there are replies to publish.
     pub replies: Notify,
     pub backlog_begun: Notify,
+    pub ping_wanted: Notify,
     pub wake: Box<dyn Fn() + Send + Sync>,
     pub on_loss: OnceLock<Box<dyn Fn(u64) + Send + Sync>>,
     pub handover: Option<HandoverMarker>,
@@ -74,12 +76,18 @@ pub(super) struct Inbox {
     pub window: Option<usize>,
     pub last_arrival: Option<Instant>,
     pub backlog: BacklogWatch,
+    pub ping: Ping,
     /// At most [`REPLIES_LIMIT`].
     pub replies: VecDeque<Output>,
     pub counters: SourceCounters,
 }
 
 impl Inbox {
+    /// Returns whether the caller has taken the first `count` messages.
+    pub(super) fn has_returned(&self, count: u64) -> bool {
+        self.counters.received >= count + self.inbox.len() as u64
+    }
+
     /// Updates the window estimate before acknowledging. An idle broker has probably filled its window.
     pub(super) fn estimate_window(&mut self) {
         if self.is_broker_stalled() {
@@ -179,7 +187,7 @@ impl SharedInbox {
         inner.inbox_bytes.has_room(self.inbox_limit_bytes)
     }
 
-    /// Wakes the receiver if messages have arrived in an empty inbox.
+    /// Wakes the receiver if messages have arrived in an empty inbox, or a ping is answered.
     pub(super) fn announce(&self) {
         if std::mem::take(&mut self.inner.lock().is_unannounced) {
             self.arrived.notify_all();

@@ -1,6 +1,7 @@
 //! Runs each connection of an MQTT source: subscribes, and handles the broker's packets.
 
 use super::inbox::SharedInbox;
+use super::pings::send_pings;
 use super::read_pace::{READ_PAUSE, ReadPace};
 use super::requests::{REQUEST_QUEUE, confirm_drained, send_acks, send_markers, send_replies, watch_backlog};
 use crate::filter_file::FilterFile;
@@ -152,7 +153,7 @@ impl Session for SourceSession {
 }
 
 impl SourceSession {
-    /// Sends acknowledgements, markers and replies until the connection is to end.
+    /// Sends acknowledgements, markers, replies and pings until the connection is to end.
     fn send_requests(&self, client: Requests) -> impl Future<Output = ()> + use<> {
         let shared = self.shared.clone();
         let status = self.status.clone();
@@ -163,6 +164,7 @@ impl SourceSession {
                 () = send_markers(marking, &client) => {}
                 () = confirm_drained(&shared, &status, &client) => {}
                 () = send_replies(&shared, &client) => {}
+                () = send_pings(&shared, &client) => {}
             }
         }
     }
@@ -298,6 +300,7 @@ impl SourceSession {
                 }
                 Ok(LinkEvent::PubAck { .. }) => is_marking = false,
                 Ok(LinkEvent::Written(SentPacket::Publish(1..))) => is_marking = self.shared.handover.is_some(),
+                Ok(LinkEvent::Pong) => self.shared.answered(),
                 Ok(LinkEvent::Written(SentPacket::Ping)) => {
                     // mosquitto also drops SUBACKs while its queue is full.
                     if !wanted.are_complete() && !self.stalled {

@@ -2,13 +2,14 @@
 //! are arguments.
 //!
 //! Idle time counts only while a source is caught up. Input that is queued at a broker or held back by backpressure has
-//! older timestamps, and would be late if the clock advanced.
+//! older timestamps, and would be late if the clock advanced. So has input behind a stalled link; see [`listening`].
 //!
 //! A source whose latest record had no timestamp is never idle: its clock is the wall clock. For a source that feeds an
 //! absence, the silence before and during a restart counts as soon as its backlog is read (ADR 17).
 //!
 //! Invariant: a source with input is reported as active, so a watermark may lag behind the definition but not run ahead.
 
+mod listening;
 mod source;
 #[cfg(test)]
 mod tests;
@@ -18,6 +19,8 @@ use crate::checkpoint::{LivePosition, SourcePosition};
 use crate::order::{Activity, SourceGraph, SourceReport, SourceTimes, UnitState};
 use crate::source::MergedProgress;
 use crate::wiring::SourceRoute;
+use listening::LatestPing;
+pub use listening::LinkNeed;
 use rarog_connectors::connector::{Backlog, ConnectionState};
 use rarog_dataflow::batch::{Chunk, IdleClock, Timing};
 use rarog_dataflow::state::time::{FOREVER, NEVER};
@@ -85,6 +88,9 @@ pub struct ClockStatus {
 struct EndpointClock {
     sources: Vec<usize>,
     last_delivery: Instant,
+    /// When a delivery or the answer to a ping was last noticed.
+    heard: Instant,
+    ping: Option<LatestPing>,
 }
 
 /// Tracks idle sources and timers, which advance a pipeline without input.
@@ -140,7 +146,12 @@ impl SourceClocks {
         self.graph = graph;
         for (endpoint, routes) in routes.iter().enumerate() {
             let sources = routes.iter().map(|route| route.source as usize).collect();
-            self.endpoints.push(EndpointClock { sources, last_delivery: self.last_chunk });
+            self.endpoints.push(EndpointClock {
+                sources,
+                last_delivery: self.last_chunk,
+                heard: self.last_chunk,
+                ping: None,
+            });
             for route in routes {
                 let source = &mut self.sources[route.source as usize];
                 source.endpoint = Some(endpoint);
@@ -524,7 +535,7 @@ impl SourceClocks {
             let due = match now.checked_duration_since(since) {
                 // The source has just become idle, so the watermark can advance without it.
                 _ if self.last_chunk < since => since,
-                Some(silence) => self.last_chunk + (silence / LAG).clamp(MIN_TICK, MAX_TICK),
+                Some(silence) => self.last_chunk + tick_interval(silence),
                 None => since,
             };
             due.saturating_duration_since(now)
@@ -544,6 +555,10 @@ impl SourceClocks {
         };
         Duration::from_nanos(next.saturating_sub(wall).max(0).unsigned_abs())
     }
+}
+
+fn tick_interval(silence: Duration) -> Duration {
+    (silence / LAG).clamp(MIN_TICK, MAX_TICK)
 }
 
 fn stored_timing(is_untimed: bool) -> Timing {

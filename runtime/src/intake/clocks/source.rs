@@ -83,6 +83,8 @@ pub struct SourceClock {
     pub lossless_since: i64,
     /// Whether the source has been polled empty since backpressure last ended.
     pub is_polled: bool,
+    /// If its server is pinged, the time up to which that is known to have sent everything.
+    pub confirmed: Option<Instant>,
     pub feeds_absence: bool,
     /// The messages that waited at its server.
     pub backlog: Backlog,
@@ -117,6 +119,7 @@ impl SourceClock {
             connection: Connection::Up(now),
             lossless_since: NEVER,
             is_polled: true,
+            confirmed: None,
             feeds_absence,
             backlog: Backlog::Unread,
             undecoded: 0,
@@ -139,7 +142,13 @@ impl SourceClock {
         self.connection.down_since().is_some_and(|since| now.saturating_duration_since(since) >= timeout)
     }
 
+    /// Returns the time up to which its silence counts.
+    fn listened_until(&self, now: Instant) -> Instant {
+        if self.connection.up_since().is_some() { self.confirmed.unwrap_or(now) } else { now }
+    }
+
     pub fn state(&self, now: Instant, hold: Option<Hold>) -> UnitState {
+        let listened = self.listened_until(now);
         match self.units {
             _ if self.reader.has_ended() && self.undecoded == 0 => UnitState::Ended,
             _ if self.reader == Reader::History => UnitState::Backlog,
@@ -151,7 +160,7 @@ impl SourceClock {
             None if self.backlog == Backlog::Unread || !self.is_polled => UnitState::Backlog,
             _ if self.undecoded > 0 => UnitState::CaughtUp,
             Some(state) => state,
-            None if now < self.idle_since() || !self.is_silent(now, hold) => UnitState::CaughtUp,
+            None if listened < self.idle_since() || !self.is_silent(listened, hold) => UnitState::CaughtUp,
             None => UnitState::Idle,
         }
     }
@@ -167,14 +176,15 @@ impl SourceClock {
         }
         let is_connected = self.connection.up_since().is_some();
         let is_current = is_connected && self.backlog != Backlog::Unread && self.is_polled && hold.is_none();
+        let listened = if may_lag { now } else { self.listened_until(now) };
         if self.units.is_some_and(UnitState::is_active) {
             Activity::Active
         } else if self.latest_timing == Timing::Arrival && (is_current || self.is_by_arrival()) {
             Activity::Untimed
-        } else if now < self.idle_since() {
+        } else if listened < self.idle_since() {
             Activity::Active
-        } else if self.is_silent(now, hold) {
-            Activity::Silent(self.idle_progress(now, transit))
+        } else if self.is_silent(listened, hold) {
+            Activity::Silent(self.idle_progress(listened, transit))
         } else if is_connected && !may_lag {
             // Downstream readers of its windows keep waiting for them.
             Activity::Silent(Duration::ZERO)

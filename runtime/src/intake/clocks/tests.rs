@@ -24,6 +24,11 @@ impl SourceClocks {
         self.times(now).of_tick().idle.map(Arc::new)
     }
 
+    fn add_endpoint(&mut self, now: Instant) {
+        self.sources[0].endpoint = Some(0);
+        self.endpoints.push(EndpointClock { sources: vec![0], last_delivery: now, heard: now, ping: None });
+    }
+
     fn mark(&self, source: usize, now: Instant) -> IdleClock {
         self.times(now).marks()[source]
     }
@@ -87,6 +92,23 @@ fn idle_clock_advances_from_last_event() {
 }
 
 #[test]
+fn silence_counts_up_to_the_last_answered_ping() {
+    let start = Instant::now();
+    let after = |number| start + seconds(number);
+    let mut clocks = clocks(window(), &[10], start);
+    clocks.add_endpoint(start);
+    clocks.reached(0, 100 * SECOND, None);
+    assert_eq!(clocks.listen(0, true, after(9)), LinkNeed::Nothing);
+    assert_eq!(clocks.listen(0, true, after(12)), LinkNeed::Ping);
+    assert_eq!((clocks.listen(0, false, after(30)), clocks.mark(0, after(30))), (LinkNeed::Nothing, IdleClock::Active));
+    assert_eq!(clocks.listen(0, true, after(31)), LinkNeed::Nothing);
+    assert_eq!(clocks.mark(0, after(31)), IdleClock::RunsOn(102 * SECOND));
+    assert_eq!(clocks.listen(0, true, after(32)), LinkNeed::Ping);
+    clocks.listen(0, true, after(32));
+    assert_eq!(clocks.mark(0, after(90)), IdleClock::RunsOn(122 * SECOND));
+}
+
+#[test]
 fn idle_time_excludes_outages_and_backpressure() {
     let start = Instant::now();
     let after = |number| start + seconds(number);
@@ -103,8 +125,7 @@ fn idle_time_excludes_outages_and_backpressure() {
     assert_eq!(clocks.marks(after(70)).as_deref(), Some(&vec![IdleClock::RunsOn(160 * SECOND)]), "nothing has come");
     clocks.hold(Some(Hold::Backpressure));
     assert_eq!(clocks.marks(after(90)), None, "under backpressure");
-    clocks.sources[0].endpoint = Some(0);
-    clocks.endpoints.push(EndpointClock { sources: vec![0], last_delivery: start });
+    clocks.add_endpoint(start);
     clocks.hold(None);
     assert_eq!(clocks.marks(after(90)), None, "input may be buffered");
     clocks.found_empty(0);
