@@ -22,6 +22,9 @@ impl LiveIntake {
 
     /// Polls endpoints until one has input.
     pub(super) fn fill(&self, state: &mut IntakeState, now: Instant) {
+        if !state.unstored_sources.is_empty() && self.parts.checkpoints.as_ref().is_some_and(|of| of.has_stored()) {
+            state.unstored_sources.clear();
+        }
         for _ in 0..state.sources.len() {
             let index = state.turn;
             state.turn = (state.turn + 1) % state.sources.len();
@@ -47,8 +50,9 @@ impl LiveIntake {
             return self.note_end(state, index);
         }
         self.poll_backlog(state, index, now);
-        let paused = &state.tickets.paused;
-        let is_paused = !paused.is_empty() && state.sources[index].sources().iter().any(|of| paused.contains_key(of));
+        let (paused, unstored) = (&state.tickets.paused, &state.unstored_sources);
+        let is_paused = !(paused.is_empty() && unstored.is_empty())
+            && state.sources[index].sources().iter().any(|of| paused.contains_key(of) || unstored.contains(of));
         let source = &mut state.sources[index];
         let bodies = if is_paused {
             Vec::new()
@@ -75,7 +79,9 @@ impl LiveIntake {
                 rows,
                 wall: self.parts.clock.wall(),
                 is_overdue: self.clocks.lock().is_overdue(index, now),
-                is_paused: &|source| state.tickets.paused.contains_key(&source),
+                is_paused: &|source| {
+                    state.tickets.paused.contains_key(&source) || state.unstored_sources.contains(&source)
+                },
             };
             merged.poll(index, &mut state.sources[index], &context);
             self.note_end(state, index);

@@ -166,6 +166,9 @@ struct IntakeState {
     position: LivePosition,
     /// By inlet, the last message that was cut into a chunk.
     taken: Vec<Receipt>,
+    /// The sources that start at the end of their files. They wait until that position is stored, because a restart would
+    /// otherwise skip records that already have results.
+    unstored_sources: Vec<u32>,
     /// Whether input has arrived since the last barrier.
     dirty: bool,
     /// The last chunk with injected events, and when it was cut.
@@ -260,6 +263,7 @@ impl LiveIntake {
             carry_chains: from.sources.iter().map(|source| TimeCarryChain::starting_at(source.time)).collect(),
             position: from,
             taken: Vec::new(),
+            unstored_sources: Vec::new(),
             dirty: false,
             last_injected: None,
             is_full: false,
@@ -324,6 +328,9 @@ impl LiveIntake {
                     // Until they are stored, a restart would skip what is written or rotated from now on.
                     if let Some(checkpoints) = &self.parts.checkpoints {
                         checkpoints.hurry();
+                        if text.starts_at_end && !checkpoints.is_on_demand() {
+                            state.unstored_sources.push(text.source());
+                        }
                     }
                 }
             }
@@ -440,7 +447,7 @@ impl LiveIntake {
             {
                 checkpoints.hurry();
             }
-            if state.load.is_in_progress() {
+            if state.load.is_in_progress() || !state.unstored_sources.is_empty() {
                 drop(state);
                 self.parts.wakers.wake();
                 return Some(LOAD_TICK);

@@ -118,7 +118,7 @@ struct Deadlines {
 
 impl Deadlines {
     /// `revision` has read the reading, and under `clocked` the watermark has reached it. That is later if another meter lags.
-    /// Sequences wait for the watermark. The others take a reading at once, and keep what the watermark has not expired.
+    /// Sequences and joins wait for the watermark. The others take a reading at once, and keep what the watermark has not expired.
     fn read(&mut self, seq: u64, revision: &Revision, clocked: &Revision) {
         let Deadlines { absences, rises, held, session, remembered, results } = self;
         let mut emit = |field, result| results.entry(field).or_default().push(result);
@@ -126,7 +126,7 @@ impl Deadlines {
             emit("overdue", [first, clocked.within]);
         }
         rises.retain(|first| seq - first <= clocked.within);
-        held.retain(|earlier| seq - earlier <= revision.join_window.max(clocked.join_window));
+        held.retain(|earlier| seq - earlier <= clocked.join_window);
         if let Some([opened, newest]) = session.take_if(|[_, newest]| seq - *newest > revision.gap.max(clocked.gap)) {
             emit("opened", [newest, opened]);
         }
@@ -143,10 +143,7 @@ impl Deadlines {
         }
         let is_high = |seq| pulses(seq) >= 6;
         if is_high(seq) || pulses(seq) <= 2 {
-            for partner in held
-                .iter()
-                .filter(|earlier| is_high(**earlier) != is_high(seq) && seq - **earlier <= revision.join_window)
-            {
+            for partner in held.iter().filter(|earlier| is_high(**earlier) != is_high(seq)) {
                 emit("partner", [seq, *partner]);
             }
             held.push(seq);
