@@ -37,7 +37,7 @@ fn wait_for(cluster: &Cluster, name: &str, status: &str) -> Value {
     until(|| {
         let group = cluster.rarog(&["get", "group", name, "--json"]).stdout;
         let placement = serde_json::from_str::<Value>(&group).unwrap_or_default()["placements"][0].clone();
-        if placement["status"] == status { Ok(placement) } else { Err(group) }
+        if placement["status"] == status { Ok(placement) } else { Err(group + &cluster.rarog(&["status"]).stdout) }
     })
 }
 

@@ -212,6 +212,7 @@ pub struct CheckpointMachine {
     /// Why the last attempt failed.
     failure: Option<PipelineError>,
     stored_at: Option<SystemTime>,
+    stored_chunk: Option<u64>,
     /// Since when a checkpoint has been ready while none was stored.
     overdue_since: Option<Instant>,
     final_checkpoint: Option<FinalCheckpoint>,
@@ -395,6 +396,7 @@ impl CheckpointMachine {
     fn succeed(&mut self, chunk: u64, at: SystemTime, now: Instant, actions: &mut Vec<CheckpointAction>) {
         let Some(StoreAttempt { copy, .. }) = self.end_attempt(chunk, false, now) else { return };
         (self.stored_at, self.overdue_since, self.failure) = (Some(at), None, None);
+        self.stored_chunk = Some(chunk);
         match &mut self.chain {
             Some(chain) => chain.stored(chunk),
             None => self.stored_while_lent = self.stored_while_lent.max(Some(chunk)),
@@ -531,6 +533,10 @@ impl CheckpointMachine {
 
     pub fn stored_at(&self) -> Option<SystemTime> {
         self.stored_at
+    }
+
+    pub fn stored_chunk(&self) -> Option<u64> {
+        self.stored_chunk
     }
 
     pub fn size(&self) -> u64 {

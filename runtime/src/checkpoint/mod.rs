@@ -481,6 +481,11 @@ impl Checkpoints {
         self.machine.lock().stored_at().is_some()
     }
 
+    /// Whether this run has stored a checkpoint that covers a chunk.
+    pub fn covers(&self, chunk: u64) -> bool {
+        self.machine.lock().stored_chunk() >= Some(chunk)
+    }
+
     /// When a checkpoint was last stored, and its size in bytes.
     pub fn last_stored(&self) -> Option<(SystemTime, u64)> {
         let machine = self.machine.lock();

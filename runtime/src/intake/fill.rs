@@ -22,7 +22,10 @@ impl LiveIntake {
 
     /// Polls endpoints until one has input.
     pub(super) fn fill(&self, state: &mut IntakeState, now: Instant) {
-        if !state.unstored_sources.is_empty() && self.parts.checkpoints.as_ref().is_some_and(|of| of.has_stored()) {
+        if !state.unstored_sources.is_empty()
+            && let Some((checkpoints, chunk)) = self.parts.checkpoints.as_ref().zip(state.attached_at)
+            && checkpoints.covers(chunk)
+        {
             state.unstored_sources.clear();
         }
         for _ in 0..state.sources.len() {

@@ -152,8 +152,8 @@ pub struct LiveIntake {
 struct IntakeState {
     sources: Vec<OpenSource>,
     merged: Option<Box<MergedSources>>,
-    /// Whether the sources have been attached.
-    is_attached: bool,
+    /// The number of the first chunk after the sources were attached.
+    attached_at: Option<u64>,
     /// The next inlet to poll.
     turn: usize,
     ready: VecDeque<(u32, ChunkBody)>,
@@ -254,7 +254,7 @@ impl LiveIntake {
         let state = IntakeState {
             sources: Vec::new(),
             merged: None,
-            is_attached: false,
+            attached_at: None,
             turn: 0,
             ready: VecDeque::new(),
             clock_chunks: VecDeque::new(),
@@ -330,12 +330,13 @@ impl LiveIntake {
                         checkpoints.hurry();
                         if text.starts_at_end && !checkpoints.is_on_demand() {
                             state.unstored_sources.push(text.source());
+                            checkpoints.demand();
                         }
                     }
                 }
             }
             state.merged = self.merge(&sources, self.routes_after_history(&state)).map(Box::new);
-            (state.sources, state.is_attached) = (sources, true);
+            (state.sources, state.attached_at) = (sources, Some(state.seq));
             self.begin_backlogs(&mut state);
             self.begin_histories(&mut state);
             self.update_hold(&state);
@@ -347,7 +348,7 @@ impl LiveIntake {
     pub fn takes_input(&self) -> bool {
         let is_open = {
             let state = self.state.lock();
-            state.is_attached && !state.is_state_full && !state.tickets.is_state_full
+            state.attached_at.is_some() && !state.is_state_full && !state.tickets.is_state_full
         };
         is_open && (self.parts.gate)() && !self.member().is_some_and(|member| member.is_any_full())
     }
