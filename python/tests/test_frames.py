@@ -82,7 +82,9 @@ def test_late_rows_warn_unless_sorted() -> None:
 
 
 def test_absences_after_the_last_event_are_undecided() -> None:
-    program = rarog.compile("event Order: id: int\nstream S = Order -> not Order .partition_by(id) .within(1m) .emit(id)")
+    program = rarog.compile(
+        "event Order: id: int\nstream S = Order -> not Order .partition_by(id) .within(1m) .emit(id)"
+    )
     orders = [{"id": 1, "ts": "2026-01-01T08:00:00Z"}, {"id": 2, "ts": "2026-01-01T08:05:00Z"}]
     results = program.run(orders)
     assert ([row["id"] for row in results], results.stats.undecided) == ([1], 1)
