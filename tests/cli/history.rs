@@ -62,6 +62,21 @@ fn end_of_the_input_fires_what_it_is_told() {
 }
 
 #[test]
+fn file_that_ends_first_holds_nothing_back() {
+    let scratch = Scratch::new("end-first");
+    let orders = scratch.file("o.evt", "@0m Order { id: 1 }\n@10m Order { id: 2 }\n@60m Order { id: 3 }\n");
+    let payments = scratch.file("p.evt", "@5m Paid { id: 1 }\n");
+    let program = format!(
+        "connector o = file(path: {orders:?})\nconnector p = file(path: {payments:?})\n\
+         stream O = Order .from(o)\nstream P = Paid .from(p)\n\
+         stream S = O as o -> not P where id == o.id .within(10m) .emit(id: o.id)"
+    );
+    for end in ["close", "keep"] {
+        assert_eq!(column(&run(&scratch, &program, &[], &["--end", end]).exits(0), "id"), json!([2]), "{end}");
+    }
+}
+
+#[test]
 fn timestamp_takes_an_expression_or_days() {
     let scratch = Scratch::new("computed-time");
     let times = |parameters: &str, csv: &str| {

@@ -103,13 +103,17 @@ impl LiveIntake {
     /// Checks whether an endpoint's next messages belong to a backlog.
     pub(super) fn poll_backlog(&self, state: &mut IntakeState, inlet: usize, now: Instant) {
         let Some(source) = state.sources[inlet].messages() else { return };
+        let mut stalled = Duration::ZERO;
         if let Some(pings) = source.pings() {
             let is_answered = pings.is_answered();
             let need = self.clocks.lock().listen(inlet, is_answered, now);
             match need {
                 LinkNeed::Nothing => {}
                 LinkNeed::Ping => pings.ping(),
-                LinkNeed::Backlog => pings.begin_backlog(),
+                LinkNeed::Backlog(silence) => {
+                    stalled = silence;
+                    pings.begin_backlog();
+                }
             }
         }
         let backlog = source.backlog();
@@ -120,7 +124,8 @@ impl LiveIntake {
         let sources = state.sources[inlet].sources();
         let wall = state.wall.max(self.parts.clock.wall());
         self.clocks.lock().set_backlog(&sources, backlog, now);
-        let next = is_unread.then(|| UnreadBacklog { down_since: Some(wall), ..UnreadBacklog::default() });
+        let down_since = Some(wall - stalled.as_nanos() as i64);
+        let next = is_unread.then(|| UnreadBacklog { down_since, ..UnreadBacklog::default() });
         let Some(read) = std::mem::replace(&mut state.backlogs.unread[inlet], next) else {
             return state.backlogs.set_end(&sources, FOREVER);
         };

@@ -53,7 +53,8 @@ impl LiveIntake {
             return self.note_end(state, index);
         }
         self.poll_backlog(state, index, now);
-        let (paused, unstored) = (&state.tickets.paused, &state.unstored_sources);
+        let paused = &state.tickets.paused;
+        let unstored = &state.unstored_sources;
         let is_paused = !(paused.is_empty() && unstored.is_empty())
             && state.sources[index].sources().iter().any(|of| paused.contains_key(of) || unstored.contains(of));
         let source = &mut state.sources[index];
@@ -142,10 +143,6 @@ impl LiveIntake {
             return;
         }
         state.owes_chunk |= self.unread_history(state, index) && state.history.ended.insert(index);
-        let has_ended = |source: &OpenSource| source.ended() == source.sources() || source.polled().is_some();
-        if self.parts.keeps_time && state.sources.iter().all(has_ended) {
-            return state.stop();
-        }
         let mut clocks = self.clocks.lock();
         for source in ended {
             clocks.ended(source);

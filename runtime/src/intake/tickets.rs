@@ -262,6 +262,10 @@ impl LiveIntake {
                     || state.position.sources.is_empty() && is_secondary)
         };
         let input = match state.phase {
+            Phase::Running if self.parts.keeps_time && is_drained && has_ended() => {
+                state.stop();
+                InputProgress::Stopped
+            }
             Phase::Running if is_drained && has_ended() && (self.parts.end_gate)() => InputProgress::Ended,
             Phase::Running => InputProgress::Open,
             Phase::Stopping if !is_drained => InputProgress::Stopping,

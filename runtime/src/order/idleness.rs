@@ -136,8 +136,12 @@ impl SourceGraph {
     }
 
     /// Returns the source of a chunk without input; see [`IdleClock::rank`].
-    pub fn time_source(states: &[UnitState], marks: &[IdleClock]) -> u32 {
-        let rank = |of: &usize| (marks[*of].rank().0, states[*of] != UnitState::Ended, marks[*of].rank().1);
+    pub fn time_source(states: &[UnitState], marks: &[IdleClock], clock: impl Fn(usize) -> i64) -> u32 {
+        let rank = |&of: &usize| {
+            let (kind, time) = marks[of].rank();
+            // Ended sources follow the chunk's own, so that must be the furthest.
+            if states[of] == UnitState::Ended { (kind, false, time, clock(of)) } else { (kind, true, time, NEVER) }
+        };
         (0..marks.len()).max_by_key(rank).unwrap_or(0) as u32
     }
 

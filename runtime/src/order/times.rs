@@ -101,7 +101,8 @@ impl SourceTimes {
     /// Returns the time of a chunk without input. Its source must not hold back the watermark; see [`IdleClock::rank`].
     pub fn of_tick(&mut self) -> ChunkTime {
         let (states, marks) = self.states_and_marks();
-        self.of_marks(SourceGraph::time_source(&states, &marks), &states, marks)
+        let source = SourceGraph::time_source(&states, &marks, |source| self.sources[source].clock());
+        self.of_marks(source, &states, marks)
     }
 
     pub fn of_source(&mut self, source: u32) -> ChunkTime {

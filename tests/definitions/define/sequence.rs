@@ -188,7 +188,8 @@ impl<'p> Matching<'p> {
             };
             let run = self.runs.remove(index);
             let scan = self.scan(&run);
-            let needs_absence = !is_deadline || !scan.guards.is_empty() && !(scan.guards_iteration && scan.drops);
+            let is_guarded = !scan.guards.is_empty() && !(scan.guards_iteration && scan.drops);
+            let needs_absence = !is_deadline || is_guarded || !self.sequence.nots.is_empty();
             match scan.wait {
                 _ if !self.is_alive(&run) || needs_absence && end > self.known_until => {}
                 Some(wait) if !is_deadline => self.pass_absence(run, wait, end as i64),

@@ -117,7 +117,7 @@ pub struct AutomatonState {
     pub alternative: usize,
     /// The matchers that cancel a run: every `.not` and the active guards.
     pub guards: Vec<usize>,
-    /// Whether the event of a `not` step would take back the run, or an iteration that its match includes.
+    /// Whether an event that must be absent would take back the run, or an iteration that its match includes.
     pub is_in_absence: bool,
     /// The matchers that switch to another state without a capture.
     pub switches: Vec<(usize, StepSwitch)>,
@@ -438,7 +438,8 @@ impl Automaton {
         let mut state = AutomatonState {
             alternative: of.alternative,
             guards: nots.iter().chain(of.guards.iter().flat_map(|element| &matchers[*element])).copied().collect(),
-            is_in_absence: !of.guards.is_empty()
+            is_in_absence: !nots.is_empty()
+                || !of.guards.is_empty()
                 || of.drops.is_none() && of.switches.iter().any(|switch| switch.drops.is_some()),
             switches: of.switches.iter().map(switch).collect(),
             candidates: of

@@ -19,7 +19,8 @@ const ANSWER_LIMIT: Duration = Duration::from_secs(2);
 pub enum LinkNeed {
     Nothing,
     Ping,
-    Backlog,
+    /// With the time for which the server has not been heard.
+    Backlog(Duration),
 }
 
 /// The latest ping of an endpoint.
@@ -58,7 +59,7 @@ impl SourceClocks {
             None => false,
         };
         let need = if sources().any(is_stalled) {
-            LinkNeed::Backlog
+            LinkNeed::Backlog(now - endpoint.heard)
         } else if ping.answered.is_some_and(|answered| sources().any(|source| needs_answer(source, answered))) {
             LinkNeed::Ping
         } else {
