@@ -33,6 +33,7 @@ fn equal_outputs_of_different_records_have_different_ids() {
         ("stream S = In as a -> not In where shop == \"none\" .within(1m) .emit(n: 1)", EQUAL_ORDERS),
         ("stream S = In .partition_by(shop) .window(session: 1m) .aggregate(n: count()) .emit(n)", 1),
         ("stream S = In as a -> In as b .within(1m) .emit(n: 1)", EQUAL_ORDERS - 1),
+        ("stream S = In -> In .within(1m) .partition_by(shop) .watermark(per: shop) .emit(n: 1)", EQUAL_ORDERS - 1),
         ("stream B = In\nstream S = join(In, B) .on(In.shop == B.shop) .window(1m) .emit(n: 1)", EQUAL_ORDERS.pow(2)),
     ] {
         let first = ids(&broker, &directory, &orders("a"), streams, count);

@@ -384,7 +384,7 @@ impl Operator for PerKey {
             self.wake_all(false, &mut turns, ports.len());
         }
         let Chunk { seq, now, has_waited, sender: ChunkSender { unit, .. }, .. } = **chunk;
-        let sender = ChunkSender { unit, ..ChunkSender::default() };
+        let sender = ChunkSender { unit, causes: chunk.sender.causes.clone(), ..ChunkSender::default() };
         let header =
             Arc::new(Chunk { seq, now, untimed: chunk.untimed.clone(), has_waited, sender, ..Chunk::default() });
         let batch =
