@@ -15,7 +15,7 @@ const TOTALS: &str = "[millis(time_in(v > 1000)), round(integral(v, per: 1s)), \
 /// A record's time and value.
 type Sample = (i64, i64);
 
-/// A result.
+/// A window that has a result, with the records that determine it.
 struct Content {
     start: i64,
     end: i64,
