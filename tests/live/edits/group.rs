@@ -29,11 +29,11 @@ impl Outputs {
         rows(&self.0.seen(), fields, keep)
     }
 
-    /// Like [`Outputs::rows`], for a consumer that deduplicates by id.
+    /// Like [`Outputs::rows`], without the repeats of a revision. Input that another one reads again keeps its id.
     pub fn distinct_rows<const N: usize>(&self, fields: [&str; N], keep: impl Fn(&Value) -> bool) -> Vec<[u64; N]> {
         let mut ids = HashSet::new();
         let mut seen = self.0.seen();
-        seen.retain(|output| ids.insert(output.id.clone().expect("it has an id")));
+        seen.retain(|output| ids.insert((output.id.clone().expect("it has an id"), output.json()["revision"].as_u64())));
         rows(&seen, fields, keep)
     }
 

@@ -101,6 +101,14 @@ fn counts(outputs: &Outputs, meter: &str) -> Vec<[u64; 3]> {
     outputs.distinct_rows(["seq", "n", "revision"], |result| result["meter"] == meter)
 }
 
+/// Returns whether two results count the same reading, before its meter was removed and after it was added again.
+fn is_read_again(revisions: &[Revision], [first, second]: [&Value; 2]) -> bool {
+    let [Some(from), Some(to)] = [first, second].map(|result| result["revision"].as_u64()) else { return false };
+    let lacks_meter = |revision: &Revision| !revision.meters().iter().any(|meter| first["meter"] == *meter);
+    ["meter", "seq"].iter().all(|field| first[field] == second[field])
+        && revisions[from as usize..to as usize].iter().any(lacks_meter)
+}
+
 /// The results of the streams whose durations are edited.
 #[derive(Default)]
 struct Deadlines {
@@ -224,7 +232,8 @@ pub fn check_results(revisions: &[Revision], outputs: &Outputs, last: u64) {
     }
     let mut payloads = BTreeMap::new();
     for seen in outputs.0.seen() {
-        let earlier = payloads.insert(seen.id.clone(), seen.json());
+        let mut earlier = payloads.insert(seen.id.clone(), seen.json());
+        earlier.take_if(|earlier| is_read_again(revisions, [earlier, &seen.json()]));
         assert!(
             earlier.as_ref().is_none_or(|earlier| *earlier == seen.json()),
             "{earlier:?} has the id of {}",
