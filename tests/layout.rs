@@ -18,7 +18,7 @@ const TIME_FOLDERS: [&str; 4] = [
     "runtime/src/intake/clocks",
 ];
 const MAX_TIME_BOOLEANS: usize = 30;
-const HEADER_FIELDS: [&str; 5] = ["backlog_ends", "connected_since", "follows", "history", "idle"];
+const HEADER_FIELDS: [&str; 5] = ["backlog_ends", "follows", "history", "idle", "outages"];
 const COMMAND_LINE_WORDS: [&str; 3] = ["clap", "ExitCode", "indicatif"];
 const PRINT_MACROS: [&str; 5] = ["dbg", "eprint", "eprintln", "print", "println"];
 

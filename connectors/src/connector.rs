@@ -341,6 +341,11 @@ pub trait MessageSource: Send + Sync {
         Backlog::Unknown
     }
 
+    /// Returns whether the server had no session in which to queue messages for the current connection.
+    fn has_missed_messages(&self) -> bool {
+        false
+    }
+
     /// Serializes the state with which a later run recognises redeliveries of the messages up to and including `until`.
     fn resume_state(&self, _until: Receipt) -> ResumeState {
         ResumeState::default()

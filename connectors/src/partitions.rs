@@ -4,7 +4,7 @@ use crate::message::{Message, Receipt};
 use serde::{Deserialize, Serialize};
 use std::fmt::{self, Debug, Display};
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 /// The event time of a partition that has had no record.
 pub const NO_TIME: i64 = i64::MIN;
@@ -97,6 +97,9 @@ pub trait Partitions {
 
     /// Returns whether a position has changed without a message since the last call.
     fn has_advanced(&self) -> bool;
+
+    /// Returns when the server was last asked for the end offsets that it has reported.
+    fn confirmed(&self) -> Option<Instant>;
 
     fn statuses(&self) -> Vec<PartitionStatus>;
 

@@ -7,7 +7,6 @@ use rarog_dataflow::decode::{
     DecodedChunk, Decoder, TextChunk, TextSyntax, TimeCarry, TimeCarryChain, TopicReading, batch_offset_after,
 };
 use rarog_dataflow::run::EmissionPace;
-use rarog_dataflow::state::time::NEVER;
 use rarog_dataflow::table::TIMELESS;
 use rarog_dataflow::text::{BatchOrder, FileReader, OrderedText, Supply, TextFormat};
 use rarog_lang::check::suggestion::unknown_name;
@@ -171,7 +170,7 @@ impl Input {
         if target.is_table {
             let mut decoded = decode(TimeCarry::fixed(TIMELESS));
             decoded.chunk.loading = true;
-            decoded.chunk.clocks.to_mut().fill(NEVER);
+            decoded.chunk.stop_clocks();
             return Ok(DecodedChunk { records: 0, ..decoded });
         }
         let mut chain = TimeCarryChain::starting_at(self.times.carried);

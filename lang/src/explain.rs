@@ -116,8 +116,8 @@ fn steps(plan: &Plan) -> Vec<String> {
 fn time(plan: &Plan) -> Vec<String> {
     let mut lines = vec![
         "results depend on event time only; a record's effects come before the next record's".to_string(),
-        "a record that is out of order by more than out_of_order is late for windows, sequences and joins; it is \
-         counted and becomes a dead letter"
+        "windows and deadlines wait for out_of_order, or else for the disorder that the source has shown; a record that is \
+         late all the same is counted and becomes a dead letter"
             .to_string(),
     ];
     for stream in plan.streams.iter().filter(|stream| stream.clock.iter().any(|term| term.delay > 0)) {

@@ -70,10 +70,15 @@ def test_all_forms_agree_with_pandas(form: str, tmp_path: Path) -> None:
     assert sums(rarog.compile(SUMS).run(FORMS[form](frame, tmp_path), event="Payment")) == expected_sums(frame)
 
 
-def test_late_rows_warn_unless_sorted() -> None:
+def test_rows_are_read_in_time_order() -> None:
+    frame = payments(600)
+    assert sums(rarog.compile(SUMS).run(frame.sample(frac=1, random_state=1))) == expected_sums(frame)
+
+
+def test_late_rows_of_a_strict_stream_warn_unless_sorted() -> None:
     frame = payments(600)
     shuffled = frame.sample(frac=1, random_state=1)
-    program = rarog.compile(SUMS)
+    program = rarog.compile(SUMS.replace(".window(", ".watermark(out_of_order: 0s).window("))
     with pytest.warns(rarog.RarogWarning, match=r"rejected as late.*sort=True") as caught:
         results = program.run(shuffled)
     assert caught[-1].filename == __file__

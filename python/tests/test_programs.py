@@ -188,7 +188,8 @@ def test_why_has_the_rows_and_zone_of_the_input() -> None:
 
 
 def test_event_is_late_once_for_all_streams() -> None:
-    program = rarog.compile(COUNTS + "\n" + COUNTS.replace("Counts", "Short").replace("10s", "5s"))
+    strict = COUNTS.replace(".window(", ".watermark(out_of_order: 0s).window(")
+    program = rarog.compile(strict + "\n" + strict.replace("Counts", "Short").replace("10s", "5s"))
     with pytest.warns(rarog.RarogWarning, match="^2 events were rejected as late"):
         program.run(pd.DataFrame(clicks(range(30)) + clicks(range(2))))
 

@@ -108,7 +108,13 @@ impl Document for StalledStreams {
             PipelineStatus::Running => String::new(),
             status => format!("{} is {}{reason}\n", self.pipeline, style.status(status)),
         };
-        text.extend(self.event_times.iter().map(|time| describe(time, style)));
+        for clock in &self.event_times {
+            text += &describe(clock, style);
+            if let Some(tolerance) = clock.tolerance_ms {
+                let tolerance = span(tolerance.try_into().ok());
+                text += &format!("  it waits {tolerance} for records that are out of order, as its input has been\n");
+            }
+        }
         if text.is_empty() {
             text = format!("{} does not wait for event time, so it cannot stall\n", self.pipeline);
         }

@@ -13,7 +13,7 @@ use rarog_api::types::{
     AlarmCounts, CoordinatorHealth, Findings, GroupView, LocalPipeline, Moment, PipelineSpread, PipelineStatus,
     Problem, RaftView, RegistrationPolicy, RunHealth, StatusSummary, WorkerHealthReport, WorkerView,
 };
-use rarog_api::units::{counted, size};
+use rarog_api::units::{counted, size, span};
 use rarog_control::overview::{merge_by_cause, server_findings};
 use rarog_model::state::WorkerStatus;
 use serde::{Deserialize, Serialize};
@@ -73,6 +73,9 @@ struct ClusterStatus {
     /// They concern the user's data, so they leave `ok` and the exit code alone.
     #[serde(skip_serializing_if = "Option::is_none")]
     alarms: Option<AlarmCounts>,
+    /// For how long watermarks wait at most, because their sources have been out of order.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    tolerance_ms: Option<u64>,
 }
 
 #[derive(Default, Serialize)]
@@ -166,6 +169,7 @@ fn fetch_status(client: &ClusterClient) -> Result<ClusterStatus, Failure> {
     Ok(ClusterStatus {
         problems: merge_by_cause(status.problems),
         warnings: merge_by_cause(status.warnings),
+        tolerance_ms: overview.as_ref().and_then(|overview| overview.activity?.tolerance_ms),
         alarms: overview.and_then(|overview| overview.alarms),
         ..status
     })
@@ -218,6 +222,7 @@ fn worker_status(is_open: bool, mut findings: Findings, pipelines: &[LocalPipeli
         without_key: is_open.then(|| "this worker".into()).into_iter().collect(),
         spread: BTreeMap::new(),
         alarms: None,
+        tolerance_ms: None,
     }
 }
 
@@ -271,6 +276,7 @@ fn cluster_status(is_open: bool, raft: &RaftView, workers: &[WorkerView], groups
         under_way: [under_way, paused].concat(),
         spread,
         alarms: None,
+        tolerance_ms: None,
     }
 }
 
@@ -308,6 +314,12 @@ impl Document for ClusterStatus {
         text += &self.stored_state.text();
         if let Some(counts) = self.alarms.filter(|counts| *counts != AlarmCounts::default()) {
             text += &format!("{} {}; see `rarog alarms`\n", style.strong("alarms:"), super::alarms::summary(counts));
+        }
+        if let Some(tolerance) = self.tolerance_ms {
+            let tolerance = span(tolerance.try_into().ok());
+            text += &format!(
+                "input is out of order, so results wait with a tolerance of up to {tolerance}; see `rarog why-stalled`\n"
+            );
         }
         for Problem { what, since, to_do, .. } in &self.problems {
             let since = since.as_ref().map(|since| format!("  since {since}\n")).unwrap_or_default();

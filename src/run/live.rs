@@ -98,9 +98,6 @@ pub fn run(
 
 /// Rejects `--sort` and `--end` where they would have no effect.
 fn check_file_options(args: &RunArgs, pipelines: &[NamedPlan]) -> Result<(), Failure> {
-    if args.files.sort && args.checkpoint_dir.is_some() {
-        return Err(Failure::usage("--sort with --checkpoint-dir needs the files as --input"));
-    }
     if args.files.sort
         && pipelines.iter().flat_map(|pipeline| &pipeline.plan.subscriptions).any(|of| of.needs_file_order())
     {

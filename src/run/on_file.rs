@@ -61,7 +61,9 @@ pub fn run(args: &RunArgs, pipelines: Vec<NamedPlan>) -> Result<(), Failure> {
         match resume::begin(settings.as_ref(), name, RunInput::Files(plan, &inputs.events), several, &reporter) {
             Ok(start) => begun.push((pipeline, start)),
             Err(ResumeError::InputsEnded) => {
-                reporter.report(&format!("{name}: the input was already read to the end; use --forget to start over"));
+                reporter.report(&format!(
+                    "{name}: the input was already read to the end; use --forget to start over, and --end keep if it will grow"
+                ));
             }
             Err(error) => return Err(Failure::usage(error.to_string())),
         }
@@ -83,7 +85,8 @@ pub fn run(args: &RunArgs, pipelines: Vec<NamedPlan>) -> Result<(), Failure> {
     let written = context.dead.flush().map_err(Failure::usage);
     for run in &runs {
         if let Some(failure) = run.pipeline.replay.failure().or_else(|| run.pipeline.report.failure()) {
-            return Err(Failure::usage(failure));
+            let is_usable = run.pipeline.replay.is_out_of_order();
+            return Err(if is_usable { Failure::failed(failure) } else { Failure::usage(failure) });
         }
     }
     ended.and(written).and(stored)?;

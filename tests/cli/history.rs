@@ -32,10 +32,10 @@ fn inputs_of_different_formats_are_merged_by_event_time() {
 }
 
 #[test]
-fn newest_first_file_suggests_sort() {
+fn newest_first_file_suggests_sort_to_a_strict_stream() {
     let rows: String = (0..20).rev().map(|n| format!("2026-01-01T00:{n:02}:00Z,{n}\n")).collect();
     let files = [("a.csv", &*format!("at,n\n{rows}"))];
-    let program = format!("{READING}stream S = R.window(10m).aggregate(n: sum(n)).emit(n)");
+    let program = format!("{READING}stream S = R.watermark(out_of_order: 1s).window(10m).aggregate(n: sum(n)).emit(n)");
     let scratch = Scratch::new("newest-first");
     run(&scratch, &program, &files, &[]).stderr_has(&["--sort"]);
     let sorted = run(&scratch, &program, &files, &["--sort"]).exits(0).stderr_has(&["late 0"]);

@@ -54,6 +54,7 @@ mod stdin;
 pub mod stored;
 mod streams;
 mod tables;
+mod time_order;
 pub mod tour;
 mod trailing;
 mod why;

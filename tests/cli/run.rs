@@ -57,7 +57,7 @@ fn run_and_simulate_variants_agree() {
 fn late_dead_letter_keeps_all_fields() {
     let scratch = Scratch::new("late");
     let path = |name: &str| scratch.path(name);
-    let program = "stream S = E.where(v > 0).window(1s).aggregate(n: count()).emit(n: n)";
+    let program = "stream S = E.where(v > 0).watermark(out_of_order: 0s).window(1s).aggregate(n: count()).emit(n: n)";
     fs::write(path("p.vpl"), program).expect("a scratch file");
     let events = [
         r#"{"type":"E","ts":9000,"v":1}"#,

@@ -5,6 +5,7 @@ use crate::cli::cluster::Cluster;
 use crate::cli::process::{self, Finished, LIMIT};
 use crate::cli::scratch::Scratch;
 use crate::cli::{checkout, contexts, rarog};
+use rarog_testkit::stored::assert_rest;
 use serde_json::{Value, json};
 use std::fs;
 use std::path::Path;
@@ -54,7 +55,7 @@ fn wait_for<T>(what: &str, mut poll: impl FnMut() -> Option<T>) -> T {
 }
 
 /// Interrupted runs on `input.jsonl`: the program, and the folder of its checkpoint.
-const FILE_RUNS: [(&str, &str); 12] = [
+const FILE_RUNS: [(&str, &str); 13] = [
     ("operators.vpl", "on-file"),
     ("tables.vpl", "on-file-tables"),
     ("tables.vpl", "0.2.0/on-file-tables"),
@@ -67,6 +68,7 @@ const FILE_RUNS: [(&str, &str); 12] = [
     ("0.5.0/deadlines.vpl", "0.6.0/version-4"),
     ("0.5.0/deadlines.vpl", "0.6.0/deadlines"),
     ("0.5.0/deadlines.vpl", "0.6.0/spilled"),
+    ("0.6.0/deadlines.vpl", "0.6.0/tolerance"),
 ];
 
 /// Interrupted runs with per-key clocks: the program, its input, and the folder of its checkpoint.
@@ -80,13 +82,6 @@ const PER_KEY_RUNS: [(&str, &str, &str); 4] = [
 /// The stored results include the absences after the last event.
 const AS_RECORDED: &str = "--end=flush";
 
-/// Returns the results that must follow the checkpoint in a folder.
-fn rest(scratch: &Scratch, folder: &str) -> String {
-    // 0.1.0 counted the minute that ends at 08:03 for the window after it.
-    let high = |value: &str| format!(r#""Highs","timestamp":"2026-01-01T08:06:00Z","data":{{"high":{value}}}"#);
-    scratch.read(&format!("{folder}/rest.jsonl")).replace(&high("50.5"), &high("49.5"))
-}
-
 #[test]
 fn file_run_resumes_from_old_checkpoint() {
     let scratch = stored("stored-on-file");
@@ -94,7 +89,7 @@ fn file_run_resumes_from_old_checkpoint() {
         let command = ["run", program, "--input", "input.jsonl", "--checkpoint-dir", folder, AS_RECORDED];
         let finished = rarog_in(&scratch, &command).exits(0).stderr_has(&["resuming from checkpoint"]);
         assert!(!finished.stderr.contains("program has changed"), "{}", finished.stderr);
-        assert_eq!(finished.stdout, rest(&scratch, folder));
+        assert_rest(&finished.stdout, program, folder);
     }
 }
 
@@ -115,10 +110,12 @@ fn checkpoints_that_follow_an_old_one_resume() {
     let file_runs = FILE_RUNS.map(|(program, folder)| (program, "input.jsonl", folder));
     for (name, options) in [("memory", &[][..]), ("spilled", &["--state-memory", "0", "--threads", "2"])] {
         let scratch = stored(&format!("stored-continued-{name}"));
+        let uninterrupted = stored(&format!("stored-uninterrupted-{name}"));
         for (program, input, folder) in file_runs.into_iter().chain(PER_KEY_RUNS) {
             let end = if input.contains("recording") { "--end=keep" } else { AS_RECORDED };
             let command = [&["run", program, "--input", input, "--checkpoint-dir", folder, end], options].concat();
-            let expected = rest(&scratch, folder);
+            let expected = rarog_in(&uninterrupted, &command).exits(0).stdout;
+            assert_rest(&expected, program, folder);
             let mut printed = 0;
             for _ in 0..2 {
                 // It aborts after its first checkpoint, and may have printed results beyond that.
@@ -173,7 +170,7 @@ fn live_run_resumes_from_old_checkpoint() {
         let command = ["run", program, "--checkpoint-dir", folder, AS_RECORDED];
         let finished = rarog_in(&scratch, &command).exits(0).stderr_has(&["resuming from checkpoint"]);
         assert!(!finished.stderr.contains("program has changed"), "{}", finished.stderr);
-        assert_eq!(finished.stdout, scratch.read(&format!("{folder}/rest.jsonl")));
+        assert_rest(&finished.stdout, program, folder);
     }
 }
 

@@ -43,6 +43,9 @@ impl Case {
                 return Verdict::Differs(format!("the program is refused:\n{diagnostics}"));
             }
         };
+        if self.depends_on_keys() {
+            return Verdict::Unsupported;
+        }
         let lines = self.format.lines(&self.events);
         let has_sequence = self.program.streams.iter().any(|stream| matches!(stream.source, Source::Sequence(_)));
         let closing = settings.last().map(|last| Setting { end: InputEnd::Close, ..*last });
@@ -57,6 +60,13 @@ impl Case {
             }
         }
         Verdict::Agrees
+    }
+
+    /// See [`define::Outcome::depends_on_keys`].
+    pub fn depends_on_keys(&self) -> bool {
+        let is_default = |stream| !define::is_explicit(&self.program, stream);
+        self.program.streams.iter().any(|stream| stream.is_keyed_by_time() && is_default(stream))
+            && define::run(&self.program, &self.events, InputEnd::Flush).is_some_and(|outcome| outcome.depends_on_keys)
     }
 
     /// Returns the reference model's output lines and late record count, or `None` if the case is too expensive.

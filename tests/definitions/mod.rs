@@ -13,6 +13,7 @@ mod combined;
 mod continuous;
 mod decided;
 mod define;
+mod disorder;
 mod engine;
 mod events;
 mod expr;
@@ -104,7 +105,20 @@ fn rollups() {
 /// Two count windows with the same end and rank are released in different slices.
 #[test]
 fn tied_windows_in_different_slices() {
-    run::seed(Area::Rollups, 187_967_808);
+    let program = "stream Counted = merge(A, B) .partition_by(k) .window(2, sliding: 1) .select(k, v)
+        stream S = merge(Counted, A) .window(4, sliding: 2) .distinct(v) .emit(k, v)";
+    let lines = String::from_iter(
+        (0..12).map(|n| format!("@{}s {} {{ k: {}, v: {} }}\n", n / 6, ["A", "B"][n % 2], n % 3, n % 4)),
+    );
+    let Ok(compiled) = engine::prepare(program) else { panic!("the program is valid") };
+    let run = |slice_rows| {
+        compiled
+            .run(events::Format::Evt, &lines, engine::Setting { slice_rows, ..engine::Setting::PLAIN })
+            .unwrap()
+            .outputs
+    };
+    assert!(run(None).lines().count() > 12);
+    assert_eq!(run(Some(1)), run(None));
 }
 
 #[test]
@@ -125,6 +139,16 @@ fn rejected_operator_causes_no_cascading_errors() {
 #[test]
 fn shuffled() {
     shuffled::all(600);
+}
+
+#[test]
+fn keys_that_are_in_order_give_sorted_results() {
+    disorder::check_sorted_results(300);
+}
+
+#[test]
+fn disorder_is_independent_of_chunks_and_restarts() {
+    disorder::check_settings(400);
 }
 
 #[test]

@@ -321,6 +321,11 @@ impl Stream {
         reads
     }
 
+    /// Returns whether it is a sequence or a join, which may take a record that is in order for its key.
+    pub fn is_keyed_by_time(&self) -> bool {
+        matches!(self.source, Source::Join(_) | Source::Sequence(_))
+    }
+
     /// Returns the out-of-order tolerance in ns.
     pub fn out_of_order(&self) -> i64 {
         self.ops.iter().find_map(|op| if let Op::OutOfOrder(d) = op { Some(*d) } else { None }).unwrap_or(0)

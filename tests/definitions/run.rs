@@ -55,17 +55,6 @@ pub fn area(area: Area, programs: u64) {
     println!("{area:?}: {agreed} programs agree, {too_long} are too expensive for the model");
 }
 
-/// Checks one program that has failed before.
-pub fn seed(area: Area, seed: u64) {
-    let case = generate::case(area, seed);
-    let settings = generate::settings(seed);
-    match case.check(&settings) {
-        Verdict::Agrees => {}
-        Verdict::Differs(message) => panic!("{}", fail(area, seed, &case, &settings, &message)),
-        Verdict::Unsupported | Verdict::TooLong => panic!("seed {seed} of {area:?} was not compared"),
-    }
-}
-
 /// Shrinks the case, saves it as a golden case, and returns a report with the command to reproduce it.
 fn fail(area: Area, seed: u64, case: &Case, settings: &[Setting], message: &str) -> String {
     let small = shrink(case, settings);

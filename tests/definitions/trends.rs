@@ -121,7 +121,9 @@ pub fn all(programs: u64) {
         }
         let within = random.pick(&[2000, 3500, 6000]);
         let read = random.below(steps.len());
-        let more = random.pick(&["", "", " .not(N where v > 2)", " .watermark(out_of_order: 1s)"]);
+        let not = random.pick(&["", "", "", " .not(N where v > 2)"]);
+        let watermark = random.pick(&["", "", " .watermark(out_of_order: 0s)", " .watermark(out_of_order: 1s)"]);
+        let more = format!("{not}{watermark}");
         let sequence = format!("stream S = {} .within({within}ms) .partition_by(k){more}", steps.join(" -> "));
         let (window, (size, slide)) = random.pick(&[
             ("", (within, within)),
@@ -139,12 +141,28 @@ pub fn all(programs: u64) {
         if engine::has_error(&listing, &["E0402", "E0403", "E0405", "E0905"]) {
             continue;
         }
-        let readings = readings(&mut random);
-        let (matches, late) = run(&listing, &readings, Setting::PLAIN);
+        let mut readings = readings(&mut random);
+        // A default stream promises the results of the sorted input only if each key is in order.
+        let mut latest = [0; 2];
+        if watermark.is_empty() {
+            for (_, key, time, _) in &mut readings {
+                latest[*key] = latest[*key].max(*time);
+                *time = latest[*key];
+            }
+        }
+        let mut listed = readings.clone();
+        if watermark.is_empty() {
+            listed.sort_by_key(|reading| reading.2);
+        }
+        let (matches, late) = run(&listing, &listed, Setting::PLAIN);
         let expected = (expected(&matches, size, slide, read), late);
         with_results += u64::from(!matches.is_empty());
         for setting in generate::settings(seed) {
             let (outputs, late) = run(&program, &readings, setting);
+            // A window has fired before the source showed its disorder.
+            if watermark.is_empty() && late > 0 {
+                continue;
+            }
             let line = |mut found: Value| {
                 let [key, end] = ["k", "end"]
                     .map(|name| found.as_object_mut().and_then(|fields| fields.remove(name)).unwrap_or_default());

@@ -21,7 +21,7 @@ use std::path::{Path, PathBuf};
 const FILES_LIMIT: usize = 4096;
 
 /// A path or glob, and how to read its files.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct FileSet {
     pub path: PathBuf,
     /// The declared format. Without one, the extension of each file decides.

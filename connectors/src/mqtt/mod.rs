@@ -53,7 +53,6 @@ pub use config::{Address, AddressError, EchoConfig, MqttConfig, Protocol, SinkCo
 pub use encoding::{PacketPosition, PublishOptions, Qos};
 pub use forget::forget;
 pub use kind::MqttKind;
-#[cfg(feature = "kafka")]
 pub use sink::{CloseReport, MqttSink};
 pub use source::MqttSource;
 pub use status::{LinkState, MqttError, SinkCounters, SourceCounters, StatusHook};

@@ -171,6 +171,11 @@ impl MessageSource for MqttSource {
         if self.is_backlog_read() { Backlog::Read } else { Backlog::Unread }
     }
 
+    fn has_missed_messages(&self) -> bool {
+        matches!(MqttSource::state(self), LinkState::Connected { session_present: false })
+            && self.counters().sessions_lost > 0
+    }
+
     fn resume_state(&self, until: Receipt) -> ResumeState {
         serialize_seen(&self.seen(until))
     }

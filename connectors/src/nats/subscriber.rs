@@ -198,6 +198,10 @@ impl MessageSource for NatsSubscriber {
 
     fn acknowledge(&self, _receipts: &mut dyn Iterator<Item = Receipt>) {}
 
+    fn has_missed_messages(&self) -> bool {
+        true
+    }
+
     fn best_effort_row_warning(&self, topic: &str) -> Option<String> {
         Some(format!("rows on {topic} are not kept while the pipeline is down; use jetstream: true for tables"))
     }

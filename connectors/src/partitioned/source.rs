@@ -157,6 +157,10 @@ impl Partitions for PartitionedSource {
         own.chain(buffers.superseded.iter().cloned()).collect()
     }
 
+    fn confirmed(&self) -> Option<Instant> {
+        self.shared.buffers.lock().confirmed
+    }
+
     fn has_advanced(&self) -> bool {
         std::mem::take(&mut self.shared.buffers.lock().has_advanced)
     }

@@ -87,6 +87,10 @@ impl MessageSource for WebSocketSource {
 
     fn acknowledge(&self, _receipts: &mut dyn Iterator<Item = Receipt>) {}
 
+    fn has_missed_messages(&self) -> bool {
+        true
+    }
+
     fn stop(&self) {
         self.shared.inbox.close();
     }

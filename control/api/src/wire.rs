@@ -275,6 +275,9 @@ pub struct PipelineLoad {
     /// Set if event time lags only because no input has arrived for this long.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub quiet_ms: Option<u64>,
+    /// For how long watermarks wait at most, because their sources have been out of order.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub tolerance_ms: Option<u64>,
     /// The most recently measured size of the operator state.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub state_bytes: Option<u64>,

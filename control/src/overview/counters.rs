@@ -29,6 +29,7 @@ struct CounterReading {
     busy_us: u64,
     lag_ms: Option<i64>,
     quiet_ms: Option<u64>,
+    tolerance_ms: Option<u64>,
     /// Received and sent, by connector.
     messages: Vec<[u64; 2]>,
 }
@@ -55,6 +56,7 @@ impl CounterWindow {
             busy_us: metrics.load.busy_us,
             lag_ms: metrics.load.lag_ms,
             quiet_ms: metrics.load.quiet_ms,
+            tolerance_ms: metrics.load.tolerance_ms,
             messages: metrics.all_connectors().map(|of| [of.messages_received, of.messages_sent]).collect(),
         });
         while self.readings.get(1).is_some_and(|second| at_ms - second.at_ms >= SPAN_MS) {
@@ -78,6 +80,7 @@ impl CounterWindow {
             cpu: self.rate(now_ms, |it| it.busy_us)? / 1e6,
             lag_ms: self.readings.back()?.lag_ms,
             quiet_ms: self.readings.back()?.quiet_ms,
+            tolerance_ms: self.readings.back()?.tolerance_ms,
         })
     }
 

@@ -184,8 +184,7 @@ fn workers(mut workers: Vec<WorkerSummary>, pipelines: &[PipelineSnapshot]) -> V
     let mut by_name: BTreeMap<String, &mut WorkerSummary> = workers.iter_mut().map(|of| (of.id.clone(), of)).collect();
     for PipelineSnapshot { observed, activity, .. } in pipelines {
         let share = 1.0 / (1 + observed.secondaries.len()) as f64;
-        let Activity { events_in_per_second, events_out_per_second, cpu, lag_ms, quiet_ms } =
-            activity.unwrap_or_default();
+        let whole @ Activity { events_in_per_second, events_out_per_second, cpu, .. } = activity.unwrap_or_default();
         for name in observed.worker.iter().chain(&observed.secondaries) {
             let Some(worker) = by_name.get_mut(name) else { continue };
             worker.pipeline_count += 1;
@@ -193,8 +192,7 @@ fn workers(mut workers: Vec<WorkerSummary>, pipelines: &[PipelineSnapshot]) -> V
                 events_in_per_second: events_in_per_second * share,
                 events_out_per_second: events_out_per_second * share,
                 cpu: cpu * share,
-                lag_ms,
-                quiet_ms,
+                ..whole
             };
             if worker.pipelines.len() < MAX_LISTED {
                 worker.pipelines.push(observed.named());

@@ -1,7 +1,7 @@
 //! What a clock knows of its operator.
 
-use super::Producers;
 use super::history::StreamHistory;
+use super::{Producers, ShownDisorder};
 use rarog_plan::plan::{Node, NodeId, Plan};
 use std::cell::Cell;
 use std::sync::Arc;
@@ -42,6 +42,8 @@ pub(crate) struct ClockContext<'c> {
     pub producers: &'c Producers,
     /// For each source, its index at the time of the snapshot. `None` if the indices are unchanged.
     pub restored_sources: Option<&'c Arc<Vec<Option<u32>>>>,
+    /// The disorder that any operator knew at that time.
+    pub restored_disorder: &'c ShownDisorder,
     /// The history as of the current chunk.
     pub history: &'c Cell<Option<StreamHistory>>,
 }

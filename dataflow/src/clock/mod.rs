@@ -12,9 +12,11 @@ mod context;
 pub mod history;
 mod jumps;
 pub(crate) mod keys;
+mod outage_log;
 mod producers;
 mod progress;
 mod stream;
+mod tolerance;
 mod watermark;
 
 pub(crate) use context::ClockContext;
@@ -24,4 +26,5 @@ pub use keys::key_times;
 pub(crate) use producers::Producers;
 pub use progress::{EndOfHistory, LookupProgress, Progress, ProgressKey};
 pub(crate) use stream::{Outages, SavedClock, StreamClock, stream_watermark};
+pub(crate) use tolerance::ShownDisorder;
 pub use watermark::{SavedWatermark, Watermark, WatermarkSpan};

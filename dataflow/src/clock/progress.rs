@@ -32,6 +32,8 @@ pub struct Progress<'c> {
     pub history_end: Option<EndOfHistory>,
     /// Set for a table.
     pub lookups: Option<Box<LookupProgress<'c>>>,
+    /// See [`Progress::for_records`].
+    pub(super) strict: Option<Box<Progress<'c>>>,
 }
 
 /// The end of the history of a stream, or of one key.
@@ -86,6 +88,7 @@ impl<'c> Progress<'c> {
         muted_until: NEVER,
         history_end: None,
         lookups: None,
+        strict: None,
     };
 
     /// Returns the progress of one key from `start`. Each watermark takes effect after its entry in `records`, which ends
@@ -94,6 +97,13 @@ impl<'c> Progress<'c> {
     pub fn of_key(start: i64, watermarks: &'c [i64], records: &'c [u32]) -> Progress<'c> {
         let highest = watermarks.last().copied().unwrap_or(start);
         Progress { clocks: Cow::Borrowed(watermarks), records, floor: start, highest, ..Progress::TIMELESS }
+    }
+
+    /// Returns the progress at which a sequence or join takes its records. It is ahead of this one if they do not wait for
+    /// the tolerance.
+    #[inline]
+    pub fn for_records(&self) -> &Progress<'c> {
+        self.strict.as_deref().unwrap_or(self)
     }
 
     /// Returns the watermark before the chunk.
@@ -131,7 +141,7 @@ impl<'c> Progress<'c> {
     }
 
     /// Returns whether no row is older than its clock, which the watermark never exceeds.
-    fn are_in_order(&self, rows: &Rows) -> bool {
+    pub fn are_in_order(&self, rows: &Rows) -> bool {
         let least = self.base.max(self.floor);
         let is_newest = |(time, pos): (&i64, &u64)| {
             self.clocks.get((pos >> phase::BITS) as usize).is_some_and(|clock| *time >= least.max(*clock))
@@ -141,7 +151,7 @@ impl<'c> Progress<'c> {
     }
 
     #[inline]
-    fn at_clock(&self, clock: i64) -> i64 {
+    pub(super) fn at_clock(&self, clock: i64) -> i64 {
         match self.delay {
             Some(delay) => self.floor.max(sub(clock.max(self.base), delay).min(self.bound)),
             None => self.floor.max(if self.bound == FOREVER { NEVER } else { self.bound }),
@@ -179,9 +189,11 @@ impl<'c> Progress<'c> {
 
     /// Returns the watermark after the chunk, which is [`FOREVER`] at the end of input.
     pub fn after_chunk(&self) -> i64 {
-        if self.end {
-            return FOREVER;
-        }
+        if self.end { FOREVER } else { self.before_end() }
+    }
+
+    /// Like [`Progress::after_chunk`], as if the input went on.
+    pub(super) fn before_end(&self) -> i64 {
         let clock = self.clocks.last().copied().unwrap_or(NEVER);
         self.at_clock(clock.max(self.idle_clock))
     }

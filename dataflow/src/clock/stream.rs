@@ -1,22 +1,27 @@
 //! The time of an operator that has one watermark.
 
 use super::history::StreamHistory;
+use super::outage_log::OutageLog;
+use super::tolerance::Tolerance;
 use super::{ClockContext, LookupProgress, Progress, SavedWatermark, Watermark, WatermarkSpan};
 use crate::batch::Chunk;
+use crate::batch::outage::Loss;
 use crate::state::gaps::{Gap, Gaps, RecordedGaps};
 use crate::state::time::{FOREVER, NEVER, RestoredClock};
-use rarog_plan::plan::{ClockTerm, NodeId, Op, Plan, Window};
+use rarog_plan::plan::{ClockTerm, NodeId, Op, Plan, RecordOrder, Window};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
 pub(crate) struct StreamClock {
     watermark: Watermark,
+    order: RecordOrder,
     /// Set for a table.
     lookups: Option<Box<LookupClocks>>,
     /// See [`Gaps::horizon`].
     horizon: Option<i64>,
     outages: Outages,
-    /// The gaps of `outages`, including the open ones.
+    outage_log: OutageLog,
+    /// The gaps of `outages` and `outage_log`, including the open ones.
     gaps: Gaps,
 }
 
@@ -34,6 +39,26 @@ pub(crate) struct SavedClock {
     /// For a table, [`LookupClocks::slowest`].
     pub lookups: Option<SavedWatermark>,
     pub outages: Outages,
+    pub tolerance: Option<Tolerance>,
+    /// That of `lookups`.
+    pub lookup_tolerance: Option<Tolerance>,
+    /// See [`RestoredClock::records`].
+    pub records: i64,
+    outage_log: OutageLog,
+}
+
+impl SavedClock {
+    pub fn without_tolerance(watermark: SavedWatermark, lookups: Option<SavedWatermark>, outages: Outages) -> Self {
+        SavedClock {
+            records: watermark.now(),
+            watermark,
+            lookups,
+            outages,
+            tolerance: None,
+            lookup_tolerance: None,
+            outage_log: OutageLog::default(),
+        }
+    }
 }
 
 #[derive(Clone, Default, Serialize, Deserialize)]
@@ -51,7 +76,28 @@ fn watermark_of(terms: &[ClockTerm], context: &ClockContext<'_>) -> Watermark {
         .restored_from(context.restored_sources.cloned())
 }
 
-/// Returns the watermark of a node's stream, held back so that it does not overtake upstream operators.
+/// Converts a wall-clock time. `last_record` is the one at which the watermark got its highest record.
+fn time_at(watermark: &Watermark, last_record: Option<i64>, wall: i64) -> Option<i64> {
+    let clock = watermark.highest_record();
+    if clock == NEVER {
+        return None;
+    }
+    if wall == FOREVER {
+        return Some(FOREVER);
+    }
+    Some(clock.saturating_add(wall.saturating_sub(last_record.unwrap_or(wall)).max(0)))
+}
+
+/// Gives a watermark a tolerance, if any of these nodes has one.
+fn tolerating(watermark: Watermark, nodes: &[NodeId], context: &ClockContext<'_>) -> Watermark {
+    if nodes.iter().any(|node| context.plan.has_tolerance(*node)) {
+        watermark.tolerating(context.restored_disorder)
+    } else {
+        watermark
+    }
+}
+
+/// Returns the strict watermark of a node's stream, held back so that it does not overtake upstream operators.
 pub(crate) fn stream_watermark(context: &ClockContext<'_>) -> Watermark {
     let plan = context.plan;
     let terms_of = |node: NodeId| &plan.streams[plan.nodes[node as usize].stream as usize].clock;
@@ -75,6 +121,7 @@ impl LookupClocks {
         let plan = context.plan;
         let mut terms = plan.streams[context.node().stream as usize].clock.clone();
         let mut waiting = Vec::new();
+        let mut readers = vec![context.node];
         // Whether a node has the rows of this table, directly or through views.
         let mut is_derived = vec![false; plan.nodes.len()];
         for (id, node) in (0..).zip(&plan.nodes) {
@@ -88,12 +135,14 @@ impl LookupClocks {
             let clock = &plan.streams[node.stream as usize].clock;
             if node.inputs[1] == context.node {
                 terms.extend_from_slice(clock);
+                readers.push(id);
             }
             if is_derived[node.inputs[1] as usize] && node.op.waits_for_watermark() {
-                waiting.push(watermark_of(clock, context).held_by_backlogs(plan.backlog_delay(id)));
+                let strict = watermark_of(clock, context).held_by_backlogs(plan.backlog_delay(id));
+                waiting.push(tolerating(strict, &[id], context));
             }
         }
-        LookupClocks { slowest: watermark_of(&terms, context), waiting }
+        LookupClocks { slowest: tolerating(watermark_of(&terms, context), &readers, context), waiting }
     }
 
     fn over<'c>(&self, chunk: &'c Chunk) -> LookupProgress<'c> {
@@ -119,10 +168,12 @@ impl StreamClock {
             return None;
         }
         Some(StreamClock {
-            watermark: stream_watermark(context),
+            watermark: tolerating(stream_watermark(context), &[context.node], context),
+            order: context.plan.record_order(context.node),
             lookups: if let Op::Table(_) = op { Some(Box::new(LookupClocks::new(context))) } else { None },
             horizon: Gaps::horizon(op),
             outages: Outages::default(),
+            outage_log: OutageLog::default(),
             gaps: Gaps::default(),
         })
     }
@@ -131,15 +182,25 @@ impl StreamClock {
         self.watermark.now()
     }
 
+    /// Returns for how many ns the watermark waits for stragglers.
+    pub fn tolerance(&self) -> i64 {
+        self.watermark.tolerance().map_or(0, Tolerance::now)
+    }
+
     /// Returns the progress over the next batch.
     pub fn over<'c>(&'c mut self, chunk: &'c Chunk, context: &ClockContext<'_>) -> Progress<'c> {
         let history = context.history.get();
-        if self.horizon.is_some()
-            && (history.is_some() || chunk.connected_since.is_some() || self.outages.connected_since.is_some())
-        {
-            self.update_gaps(chunk, history);
+        if let Some(horizon) = self.horizon {
+            let op = &context.node().op;
+            let has_changed = self.note_gaps(chunk, history, op) | self.note_outages(chunk, op, horizon);
+            if has_changed {
+                self.update_gaps();
+            }
         }
-        let mut progress = self.watermark.over(chunk);
+        let mut progress = match self.order {
+            RecordOrder::ByKey => self.watermark.with_strict(chunk),
+            RecordOrder::Sorted | RecordOrder::SortedOrByKey => self.watermark.over(chunk),
+        };
         progress.highest = self.watermark.highest_clock(chunk);
         progress.gaps = &self.gaps;
         progress.lookups = self.lookups.as_ref().map(|lookups| Box::new(lookups.over(chunk)));
@@ -154,17 +215,28 @@ impl StreamClock {
 
     /// Returns the event time that corresponds to a wall-clock time since the last record.
     fn time_at(&self, wall: i64) -> Option<i64> {
-        let clock = self.watermark.highest_record();
-        if clock == NEVER {
-            return None;
-        }
-        if wall == FOREVER {
-            return Some(FOREVER);
-        }
-        Some(clock.saturating_add(wall.saturating_sub(self.outages.last_record.unwrap_or(wall)).max(0)))
+        time_at(&self.watermark, self.outages.last_record, wall)
     }
 
-    fn update_gaps(&mut self, chunk: &Chunk, history: Option<StreamHistory>) {
+    fn update_gaps(&mut self) {
+        let outages = self.outage_log.periods(self.horizon.unwrap_or(FOREVER));
+        self.gaps = self.outages.gaps.with(self.outages.after_history).with_outages(outages);
+    }
+
+    /// Returns whether the outages have changed. An alarm takes all, and a `.ttl` none.
+    fn note_outages(&mut self, chunk: &Chunk, op: &Op, horizon: i64) -> bool {
+        let (Some(now), false) = (chunk.now, matches!(op, Op::Remember(_) | Op::Table(_))) else { return false };
+        let outages = chunk.outages_of(|source| self.watermark.reads(source)).copied();
+        let outages = outages.filter(|outage| outage.loss == Loss::Inferred || matches!(op, Op::Alarm(_)));
+        self.outage_log.note(outages, now, horizon, |wall| time_at(&self.watermark, self.outages.last_record, wall))
+    }
+
+    /// Returns whether the gaps may have changed.
+    fn note_gaps(&mut self, chunk: &Chunk, history: Option<StreamHistory>, op: &Op) -> bool {
+        let since = chunk.connected_since(|source| self.watermark.reads(source) && !matches!(op, Op::Alarm(_)));
+        if history.is_none() && since == self.outages.connected_since {
+            return false;
+        }
         // A table derives from the gaps which rows have expired, so they must not reach back.
         let earliest = if self.lookups.is_some() { self.watermark.now() } else { NEVER };
         if let Some(history) = history {
@@ -176,21 +248,18 @@ impl StreamClock {
                 _ => None,
             };
         }
-        let sources = (0..).zip(chunk.connected_since.iter().flat_map(|since| since.iter()));
-        let since = sources.filter(|(source, _)| self.watermark.reads(*source)).map(|(_, since)| *since).max();
-        let since = since.filter(|since| *since != NEVER);
         if std::mem::replace(&mut self.outages.connected_since, since) != since
             && let Some(end) = since.or(chunk.now).and_then(|wall| self.time_at(wall))
         {
             let start = self.watermark.highest_record().max(earliest);
             self.outages.gaps.note(start, end.max(earliest), self.horizon.unwrap_or(FOREVER));
         }
-        self.gaps = self.outages.gaps.with(self.outages.after_history);
+        true
     }
 
     /// Advances past a batch.
     pub fn pass(&mut self, chunk: &Chunk, context: &ClockContext<'_>) {
-        let needs_wall_clock = self.outages.connected_since.is_some() || matches!(context.node().op, Op::Alarm(_));
+        let needs_wall_clock = self.horizon.is_some() || matches!(context.node().op, Op::Alarm(_));
         let before = if needs_wall_clock { self.watermark.highest_record() } else { FOREVER };
         self.watermark.pass(chunk);
         if needs_wall_clock && self.watermark.highest_record() > before {
@@ -205,20 +274,31 @@ impl StreamClock {
     }
 
     pub fn saved(&self) -> SavedClock {
-        let lookups = self.lookups.as_ref().map(|lookups| lookups.slowest.saved());
-        SavedClock { watermark: self.watermark.saved(), lookups, outages: self.outages.clone() }
+        let slowest = self.lookups.as_ref().map(|lookups| &lookups.slowest);
+        SavedClock {
+            watermark: self.watermark.saved(),
+            lookups: slowest.map(Watermark::saved),
+            outages: self.outages.clone(),
+            outage_log: self.outage_log.clone(),
+            tolerance: self.watermark.tolerance().cloned(),
+            lookup_tolerance: slowest.and_then(Watermark::tolerance).cloned(),
+            records: if self.order == RecordOrder::ByKey { self.watermark.strict() } else { self.watermark.now() },
+        }
     }
 
     pub fn restore(&mut self, saved: SavedClock, plan: &Plan) -> RestoredClock {
         let highest = saved.watermark.highest_clock();
         self.watermark.restore(saved.watermark);
+        self.watermark.restore_tolerance(saved.tolerance.as_ref());
         if let Some((lookups, slowest)) = self.lookups.as_mut().zip(saved.lookups) {
             lookups.slowest.restore(slowest);
+            lookups.slowest.restore_tolerance(saved.lookup_tolerance.as_ref());
             for lookup in &mut lookups.waiting {
                 lookup.adopt_clocks(&lookups.slowest);
             }
         }
         self.outages = saved.outages;
+        self.outage_log = saved.outage_log;
         // An edit may have removed a history whose gap had no end yet.
         if let Some(gap) = &mut self.outages.after_history
             && gap.end == FOREVER
@@ -226,8 +306,8 @@ impl StreamClock {
         {
             gap.end = highest.max(gap.start);
         }
-        self.gaps = self.outages.gaps.with(self.outages.after_history);
-        RestoredClock { watermark: self.watermark.now(), gaps: self.gaps.clone() }
+        self.update_gaps();
+        RestoredClock { watermark: self.watermark.now(), records: saved.records, gaps: self.gaps.clone() }
     }
 
     /// See [`Watermark::step_back`].

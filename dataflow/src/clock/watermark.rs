@@ -2,10 +2,12 @@
 //!
 //! The watermark is the minimum of `clock - delay` over the stream's active sources, and never decreases. An operator
 //! that processes chunks in order can query it before and after each record, and find the record at which it reached a
-//! given time.
+//! given time. That is the *strict* watermark; one with a [`Tolerance`] trails it.
 
-use super::Progress;
 use super::progress::sub;
+use super::tolerance::Tolerance;
+use super::{Progress, ShownDisorder};
+use crate::batch::disorder::Straggler;
 use crate::batch::{Chunk, IdleClock, MixedSources};
 use crate::state::time::{FOREVER, NEVER};
 use rarog_plan::plan::{ClockTerm, Plan};
@@ -40,6 +42,7 @@ pub struct Watermark {
     source_map: Option<Arc<Vec<Option<u32>>>>,
     /// See [`Plan::backlog_delay`].
     backlog_delay: Option<i64>,
+    tolerance: Option<Tolerance>,
 }
 
 /// The range of an operator's watermarks, in ns.
@@ -89,6 +92,7 @@ impl Watermark {
             floor: NEVER,
             source_map: None,
             backlog_delay: None,
+            tolerance: None,
         }
     }
 
@@ -130,6 +134,42 @@ impl Watermark {
     /// Holds the watermark while a source has a backlog; see [`Plan::backlog_delay`].
     pub fn held_by_backlogs(self, backlog_delay: Option<i64>) -> Watermark {
         Watermark { backlog_delay, ..self }
+    }
+
+    /// Holds the watermark back by the disorder of its sources, starting with that of restored state.
+    pub(super) fn tolerating(mut self, restored: &ShownDisorder) -> Watermark {
+        self.tolerance = Some(Tolerance::new());
+        self.learn(restored);
+        self
+    }
+
+    /// Adds the disorder of restored state.
+    fn learn(&mut self, restored: &ShownDisorder) {
+        let Some(mut tolerance) = self.tolerance.take() else { return };
+        tolerance.shown.extend(restored, |stored| {
+            let source = match &self.source_map {
+                Some(source_map) => source_map.iter().position(|old_index| *old_index == Some(stored))? as u32,
+                None => stored,
+            };
+            Some(source).filter(|source| self.reads(*source))
+        });
+        self.tolerance = Some(tolerance);
+    }
+
+    pub(super) fn tolerance(&self) -> Option<&Tolerance> {
+        self.tolerance.as_ref()
+    }
+
+    /// Resumes from the tolerance that was saved with the watermark that [`Watermark::restore`] has just set.
+    pub(super) fn restore_tolerance(&mut self, saved: Option<&Tolerance>) {
+        let watermark = saved.map_or(self.floor, |saved| saved.watermark);
+        if let Some(saved) = saved {
+            self.learn(&saved.shown);
+        }
+        match &mut self.tolerance {
+            Some(tolerance) => tolerance.resume(watermark, self.floor),
+            None => self.floor = watermark,
+        }
     }
 
     pub fn reads(&self, source: u32) -> bool {
@@ -177,6 +217,11 @@ impl Watermark {
             self.terms.iter().filter(move |term| term.reads(source)).map(|term| sub(*clock, term.delay))
         });
         self.floor = bounds.min().unwrap_or(NEVER);
+        if let Some((mut own, other)) = self.tolerance.take().zip(other.tolerance.as_ref()) {
+            own.shown.extend(&other.shown, |source| Some(source).filter(|source| self.reads(*source)));
+            own.resume(sub(self.floor, own.now()), self.floor);
+            self.tolerance = Some(own);
+        }
     }
 
     /// Moves back to the lowest time of `span`, and advances to the highest with the next chunk.
@@ -186,15 +231,40 @@ impl Watermark {
             *clock = (*clock).max(span.highest.saturating_add(delays.max().unwrap_or_default()));
         }
         self.floor = span.lowest;
+        self.restore_tolerance(None);
     }
 
     /// Returns the watermark after the chunks processed so far.
     pub fn now(&self) -> i64 {
+        self.tolerance.as_ref().map_or(self.floor, |tolerance| tolerance.watermark)
+    }
+
+    /// Like [`Watermark::now`], without the tolerance.
+    pub(super) fn strict(&self) -> i64 {
         self.floor
     }
 
     /// Returns the watermark's progress over the records of the next chunk.
     pub fn over<'c>(&self, chunk: &'c Chunk) -> Progress<'c> {
+        Progress { strict: None, ..self.with_strict(chunk) }
+    }
+
+    /// Like [`Watermark::over`], for an operator that takes records at the strict watermark.
+    pub(super) fn with_strict<'c>(&self, chunk: &'c Chunk) -> Progress<'c> {
+        let strict = self.strict_over(chunk);
+        let delayed =
+            self.tolerance.clone().and_then(|mut tolerance| tolerance.follow(&strict, &self.stragglers(chunk)));
+        let Some(delayed) = delayed else { return strict };
+        Progress { at_cut: chunk.cut().map(|cut| delayed.up_to(cut)), strict: Some(Box::new(strict)), ..delayed }
+    }
+
+    fn stragglers(&self, chunk: &Chunk) -> Vec<Straggler> {
+        let mut stragglers = chunk.stragglers(|source| self.clocks.get(source as usize).copied().unwrap_or(NEVER));
+        stragglers.retain(|straggler| self.reads(straggler.source));
+        stragglers
+    }
+
+    fn strict_over<'c>(&self, chunk: &'c Chunk) -> Progress<'c> {
         let own = chunk.source;
         let mut bound = FOREVER;
         let mut delay = None::<i64>;
@@ -241,7 +311,8 @@ impl Watermark {
             Some(IdleClock::RunsOn(time) | IdleClock::AtWallClock(time)) => *time,
             _ => NEVER,
         };
-        let is_held = chunk.loading || chunk.awaits_backlog(self.backlog_delay, |source| self.reads(source));
+        let reads = |source| self.reads(source);
+        let is_held = chunk.loading || chunk.awaits_backlog(self.backlog_delay, reads) || chunk.awaits_senders(reads);
         let progress = Progress {
             clocks: Cow::Borrowed(chunk.clocks.times()),
             records: chunk.clocks.records(),
@@ -285,7 +356,12 @@ impl Watermark {
         if chunk.slice.is_some() {
             return;
         }
-        self.floor = self.over(chunk).last();
+        let strict = self.strict_over(chunk);
+        if let Some(mut tolerance) = self.tolerance.take() {
+            tolerance.follow(&strict, &self.stragglers(chunk));
+            self.tolerance = Some(tolerance);
+        }
+        self.floor = strict.last();
         if let Some(mixed) = &chunk.mixed {
             for &(source, time) in mixed.records.iter().filter(|(source, _)| chunk.follow_limit(*source).is_none()) {
                 self.clocks[source as usize] = self.clocks[source as usize].max(time);
@@ -312,7 +388,7 @@ mod tests {
     }
 
     fn watermark(delay: i64) -> Watermark {
-        Watermark::new(&Plan::default(), &[ClockTerm { input: None, delay }], 1, true)
+        Watermark::new(&Plan::default(), &[ClockTerm { delay, ..ClockTerm::of(None) }], 1, true)
     }
 
     #[test]
@@ -328,7 +404,7 @@ mod tests {
 
     #[test]
     fn results_fired_by_idleness_are_not_late() {
-        let mut w = Watermark::new(&Plan::default(), &[ClockTerm { input: None, delay: 0 }], 2, true);
+        let mut w = Watermark::new(&Plan::default(), &[ClockTerm::of(None)], 2, true);
         w.pass(&chunk(0, 0, vec![5]));
         w.pass(&chunk(1, 1, vec![13]));
         let idle = Some(Arc::new(vec![IdleClock::Idle, IdleClock::Active]));

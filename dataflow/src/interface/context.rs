@@ -14,7 +14,7 @@ use crate::run::RunState;
 use crate::table::SharedTable;
 use bytes::Bytes;
 use rarog_plan::eval::interpreter::{CALL_DEPTH, Evaluator, eval_steps};
-use rarog_plan::plan::{Expr, Function, Layout, Node, NodeId, Op, Plan};
+use rarog_plan::plan::{Expr, Function, Layout, Node, NodeId, Op, Plan, RecordOrder};
 use serde::{Deserialize, Serialize};
 use std::any::Any;
 use std::cell::{Cell, OnceCell, RefCell};
@@ -73,6 +73,7 @@ pub struct OperatorContext {
     /// Whether this is a window whose released records feed an aggregate, and so keep their own time.
     pub(crate) feeds_aggregate: bool,
     compiled: OnceCell<Box<dyn Any>>,
+    record_order: OnceCell<RecordOrder>,
     /// How the runs of a sequence have ended.
     pub run_ends: RefCell<RunEndCounts>,
 }
@@ -102,6 +103,7 @@ impl OperatorContext {
             producers,
             feeds_aggregate,
             compiled: OnceCell::new(),
+            record_order: OnceCell::new(),
             run_ends: RefCell::default(),
         }
     }
@@ -114,6 +116,7 @@ impl OperatorContext {
             mode: self.clock_mode,
             producers: &self.producers,
             restored_sources: self.shared.start.sources.as_ref(),
+            restored_disorder: &self.shared.start.disorder,
             history: &self.history,
         }
     }
@@ -122,6 +125,10 @@ impl OperatorContext {
     pub(crate) fn compiled<T: Any>(&self, compile: impl FnOnce() -> T) -> &T {
         let compiled = self.compiled.get_or_init(|| Box::new(compile()));
         compiled.downcast_ref().expect("an operator compiles one type")
+    }
+
+    pub(crate) fn record_order(&self) -> RecordOrder {
+        *self.record_order.get_or_init(|| self.plan().record_order(self.node))
     }
 
     /// Returns the rows that are not results of history.

@@ -1,6 +1,7 @@
 //! Converts the operator states of earlier releases while they are read. Operators know only [`STATE_VERSION`].
 //!
-//! Up to 0.5.0, each operator numbered its own versions from 1 to 3. Version 4 lacks the causes of held records. The common part of a state is converted at once, and
+//! Up to 0.5.0, each operator numbered its own versions from 1 to 3. Version 4 lacks the causes of held records, and up to
+//! version 5 a clock has no tolerance. The common part of a state is converted at once, and
 //! its entries a bin or a batch at a time, so a state that exceeds the memory stays on disk. Each file has copies of the
 //! types that have changed; the data in `tests/stored` pins the others.
 //!
@@ -28,6 +29,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 const WITHOUT_CAUSES: u32 = 4;
+const WITHOUT_TOLERANCE: u32 = 5;
 
 /// Ends a common part that has [`Outages`] and their length at its end. Neither a varint nor a text has these bytes.
 const TRAILER_MARK: [u8; 12] = [0xff; 12];
@@ -67,11 +69,14 @@ pub(crate) fn read(
         return restore(from);
     }
     let has_key_clocks = context.plan().key_clock(context.node).is_some();
-    if version == WITHOUT_CAUSES {
+    if let WITHOUT_CAUSES | WITHOUT_TOLERANCE = version {
         let mut common = from.common_bytes();
-        let clock: Option<SavedClock> = snapshot::take(&mut common)?;
-        let migration =
-            if has_key_clocks { per_key::without_causes(common, context) } else { operator(version, common, context)? };
+        let clock = take_clock_without_tolerance(&mut common)?;
+        let migration = match version {
+            WITHOUT_TOLERANCE => StateMigration::of_common(common.to_vec()),
+            _ if has_key_clocks => per_key::without_causes(common, context),
+            _ => operator(version, common, context)?,
+        };
         return restore_migrated(from, clock, migration, context, restore);
     }
     if !has_key_clocks && !is_known(version, &context.node().op) {
@@ -98,16 +103,27 @@ fn restore_migrated(
     restore(&from.migrated(&common, &spilled, migration.entries.as_deref()))
 }
 
-/// Returns the watermark in the state of an operator that depends on time, unless it has a clock for each key.
+/// Returns the strict watermark in the state of an operator that depends on time, unless it has a clock for each key.
 pub(crate) fn watermark(state: &OperatorState) -> Option<SavedWatermark> {
+    match state.version {
+        1..=3 => snapshot::take(&mut &state.common[..]).ok(),
+        _ => clock(state).map(|clock| clock.watermark),
+    }
+}
+
+/// Returns the clock of a state of version 4 or later.
+pub(crate) fn clock(state: &OperatorState) -> Option<SavedClock> {
     let mut common = &state.common[..];
     match state.version {
-        WITHOUT_CAUSES | STATE_VERSION => {
-            snapshot::take::<Option<SavedClock>>(&mut common).ok()?.map(|clock| clock.watermark)
-        }
-        1..=3 => snapshot::take(&mut common).ok(),
+        STATE_VERSION => snapshot::take(&mut common).ok()?,
+        WITHOUT_CAUSES | WITHOUT_TOLERANCE => take_clock_without_tolerance(&mut common).ok()?,
         _ => None,
     }
+}
+
+fn take_clock_without_tolerance(common: &mut &[u8]) -> Result<Option<SavedClock>, SnapshotError> {
+    let clock: Option<(_, _, _)> = snapshot::take(common)?;
+    Ok(clock.map(|(watermark, lookups, outages)| SavedClock::without_tolerance(watermark, lookups, outages)))
 }
 
 /// Deserializes the spilled states of a checkpoint in format 4, which knows no keys that are stored by their hashes.
@@ -174,19 +190,19 @@ fn take_clock(common: &mut &[u8], op: &Op) -> Result<Option<SavedClock>, Snapsho
     let watermark = snapshot::take(common)?;
     let lookups = if let Op::Table(_) = op { Some(snapshot::take(common)?) } else { None };
     let Some(rest) = common.strip_suffix(&TRAILER_MARK) else {
-        return Ok(Some(SavedClock { watermark, lookups, outages: Outages::default() }));
+        return Ok(Some(SavedClock::without_tolerance(watermark, lookups, Outages::default())));
     };
     let (rest, length) = rest.split_last_chunk().ok_or(SnapshotError::Damaged)?;
     let start = rest.len().checked_sub(u32::from_le_bytes(*length) as usize).ok_or(SnapshotError::Damaged)?;
     *common = &rest[..start];
-    Ok(Some(SavedClock { watermark, lookups, outages: whole(&rest[start..])? }))
+    Ok(Some(SavedClock::without_tolerance(watermark, lookups, whole(&rest[start..])?)))
 }
 
 /// Lets an unedited operator recognize its spilled keys.
 fn with_current_fingerprints(spilled: &SpilledState, version: u32, context: &OperatorContext) -> SpilledState {
     let mut spilled = spilled.clone();
     for hashed in spilled.parts.iter_mut().flat_map(|part| &mut part.hashed) {
-        let prefix = if version == WITHOUT_CAUSES { version.to_string() } else { format!("Some({version})") };
+        let prefix = if version >= WITHOUT_CAUSES { version.to_string() } else { format!("Some({version})") };
         if hashed.fingerprint == hash_bytes(format!("{prefix} {}", dependencies(context)).as_bytes()) {
             hashed.fingerprint = fingerprint(context);
         }

@@ -71,6 +71,7 @@ struct Gauge {
     is_measured: AtomicBool,
     last_output: AtomicI64,
     watermark: Mutex<Option<i64>>,
+    tolerance: AtomicI64,
 }
 
 impl Gauge {
@@ -222,6 +223,17 @@ impl Gauges {
         {
             let mut known = gauge.watermark.lock();
             *known = Some(watermark).max(*known);
+        }
+    }
+
+    /// Returns for how many ns the watermark of a node waits for the disorder that its sources have shown.
+    pub fn tolerance(&self, node: NodeId) -> i64 {
+        self.nodes.get(node as usize).map_or(0, |gauge| gauge.tolerance.load(Relaxed))
+    }
+
+    pub(crate) fn set_tolerance(&self, node: NodeId, tolerance: i64) {
+        if let Some(gauge) = self.nodes.get(node as usize) {
+            gauge.tolerance.store(tolerance, Relaxed);
         }
     }
 

@@ -72,6 +72,7 @@ impl<O: Operator + ?Sized> ClockedOperator<O> {
         if !context.is_paused() {
             clock.pass(chunk, &context.for_clock());
             context.shared.env.gauges.set_watermark(context.node, clock.watermark());
+            context.shared.env.gauges.set_tolerance(context.node, clock.tolerance());
         }
         rows.map(|rows| context.finished(rows))
     }

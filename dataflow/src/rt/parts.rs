@@ -73,10 +73,11 @@ fn part(chunk: &mut DecodedChunk, records: Range<usize>) -> DecodedChunk {
     let shifted =
         |all: Arc<RecordCauses>| Arc::new(RecordCauses::Read(Box::new(move |record| all.get(first + record))));
     let sender = ChunkSender { causes: of.sender.causes.clone().map(shifted), ..ChunkSender::default() };
-    let clocks = of.clocks.times()[records].to_vec().into();
     let whole = of.records.as_ref().map(|whole| whole.take(&indices));
+    let mut header = Chunk { records: whole, source: of.source, sender, ..Chunk::default() };
+    header.set_record_times(of.record_times(records));
     DecodedChunk {
-        chunk: Chunk { clocks, records: whole, source: of.source, sender, ..Chunk::default() },
+        chunk: header,
         inputs,
         dead: std::mem::take(&mut chunk.dead),
         records: std::mem::take(&mut chunk.records),

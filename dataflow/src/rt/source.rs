@@ -53,7 +53,7 @@ pub struct SourceBatch {
 fn decoded_into(shared: &RunState, decode: impl FnOnce() -> DecodedChunk) -> SourceBatch {
     let began = Instant::now();
     let decoded = decode();
-    shared.env.gauges.decoded(&decoded.chunk, &decoded.inputs, began.elapsed());
+    shared.env.gauges.decoded(&decoded.chunk, &decoded.inputs, began.elapsed() + decoded.notes.took);
     shared.env.counters.records.fetch_add(decoded.records, Ordering::Relaxed);
     let is_live = decoded.chunk.now.is_some();
     for advice in decoded.advice {

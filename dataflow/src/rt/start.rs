@@ -1,6 +1,8 @@
 //! Where a run starts.
 
 use super::PreparedOperators;
+use crate::clock::ShownDisorder;
+use crate::migrate;
 use crate::run::RunStart;
 use crate::state::snapshot::{OperatorState, OperatorStates};
 use rarog_plan::plan::NodeId;
@@ -24,7 +26,11 @@ pub struct StartPoint {
 impl StartPoint {
     pub(super) fn for_operators(&self) -> RunStart {
         let StartPoint { chunk, states, sources, new_tables, operators: _ } = self.clone();
-        RunStart { chunk, states, sources, new_tables }
+        let mut disorder = ShownDisorder::default();
+        for tolerance in states.values().filter_map(|state| migrate::clock(state)?.tolerance) {
+            disorder.extend(&tolerance.shown, Some);
+        }
+        RunStart { chunk, states, sources, new_tables, disorder }
     }
 
     /// Returns the serialized size of the states.

@@ -63,7 +63,7 @@ fn plan(out_of_order: i64) -> Plan {
         streams: vec![Stream {
             name: "Sums".into(),
             node: 3,
-            clock: vec![ClockTerm { input: Some(0), delay: out_of_order }],
+            clock: vec![ClockTerm { input: Some(0), delay: out_of_order, is_explicit: true }],
             used: true,
             span: Default::default(),
         }],

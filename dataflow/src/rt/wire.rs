@@ -138,7 +138,9 @@ impl ChunkPacker {
         let steps = clocks.records().iter().map(|record| record - std::mem::replace(&mut last, *record)).collect();
         let clocks = RecordClocks::from_parts(differences(clocks.times()), steps);
         let has_causes = chunk.sender.causes.is_some();
-        encode(&PackedChunk { chunk: Chunk { clocks, mixed, records, ..chunk.clone() }, has_causes, sent }, capacity)
+        let disorder = if self.has_clocks { chunk.disorder.clone() } else { Default::default() };
+        let chunk = Chunk { clocks, disorder, mixed, records, ..chunk.clone() };
+        encode(&PackedChunk { chunk, has_causes, sent }, capacity)
     }
 }
 

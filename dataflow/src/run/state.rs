@@ -55,6 +55,8 @@ pub(crate) struct RunStart {
     pub sources: Option<Arc<Vec<Option<u32>>>>,
     /// The tables that have no state and are loaded from their sources.
     pub new_tables: Vec<NodeId>,
+    /// The disorder that any of the states knows. An operator that an edit has added must not overtake the others.
+    pub disorder: crate::clock::ShownDisorder,
 }
 
 /// The causes of the chunks of other processes, by chunk. The threads share them, as they share tables.

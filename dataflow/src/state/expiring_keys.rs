@@ -68,6 +68,11 @@ impl<T: Default> ExpiringKeys<T> {
         self.table.find(keys, row).map(|slot| &self.entries[slot].1)
     }
 
+    /// Returns the latest time at which a row's key was active.
+    pub fn active(&self, keys: &KeyColumns, row: usize) -> Option<i64> {
+        self.table.find(keys, row).map(|slot| self.entries[slot].0)
+    }
+
     /// Prefetches the keys with these hashes, and returns their probable values.
     #[inline]
     pub fn prefetch(&self, hashes: &[u64]) -> Vec<&T> {

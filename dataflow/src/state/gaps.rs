@@ -1,6 +1,7 @@
 //! Periods whose events may be missing, and the rule that follows from them: a lack of events in a gap proves nothing.
 
 use crate::state::heap_size::{heap_size, without_heap};
+use crate::state::outages::OutagePeriods;
 use crate::state::time::FOREVER;
 use rarog_plan::plan::{Op, Window};
 use serde::{Deserialize, Serialize};
@@ -25,14 +26,17 @@ impl Gap {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Gaps {
     gaps: Vec<Gap>,
+    /// Their clock stores them.
+    #[serde(skip)]
+    outages: OutagePeriods,
 }
 
 without_heap!(Gap);
 heap_size!(Gaps { gaps });
 
 impl Gaps {
-    pub const EMPTY: Gaps = Gaps { gaps: Vec::new() };
-    pub const NONE: &'static Gaps = &Gaps { gaps: Vec::new() };
+    pub const EMPTY: Gaps = Gaps { gaps: Vec::new(), outages: OutagePeriods::NONE };
+    pub const NONE: &'static Gaps = &Gaps { gaps: Vec::new(), outages: OutagePeriods::NONE };
 
     /// Returns the longest period without events from which an operator concludes something.
     pub fn horizon(op: &Op) -> Option<i64> {
@@ -50,27 +54,38 @@ impl Gaps {
 
     #[inline]
     pub fn is_empty(&self) -> bool {
-        self.gaps.is_empty()
+        self.gaps.is_empty() && self.outages.is_empty()
     }
 
     /// Returns whether an event between two times may be missing.
     #[inline]
     pub fn overlap(&self, start: i64, end: i64) -> bool {
-        self.gaps.iter().any(|gap| gap.overlaps(start, end))
+        self.gaps.iter().any(|gap| gap.overlaps(start, end)) || self.outages.void(start, end)
     }
 
     /// Returns when a period without events is complete. One that overlaps a gap begins again after it.
     #[inline]
-    pub fn deadline(&self, mut start: i64, length: i64) -> Option<i64> {
+    pub fn deadline(&self, start: i64, length: i64) -> Option<i64> {
+        self.outages.after_losses(self.last_start(start, length), length)
+    }
+
+    /// Like [`Gaps::deadline`], for the silence of a sender, which may have been cut off from its server.
+    #[inline]
+    pub fn silence_deadline(&self, start: i64, length: i64) -> Option<i64> {
+        self.outages.after_all(self.last_start(start, length), length)
+    }
+
+    #[inline]
+    fn last_start(&self, mut start: i64, length: i64) -> i64 {
         for gap in &self.gaps {
             if length > 0 && gap.overlaps(start, start.saturating_add(length)) {
                 start = gap.end;
             }
         }
-        start.checked_add(length)
+        start
     }
 
-    /// Returns the latest start of a period whose [`Gaps::deadline`] is at most `time`.
+    /// Returns the latest start of a period whose [`Gaps::deadline`] is at most `time`, if there are no outages.
     pub fn latest_start(&self, time: i64, length: i64) -> i128 {
         let mut end = i128::from(time);
         for gap in self.gaps.iter().rev() {
@@ -102,6 +117,10 @@ impl Gaps {
         gaps
     }
 
+    pub(crate) fn with_outages(self, outages: OutagePeriods) -> Gaps {
+        Gaps { outages, ..self }
+    }
+
     fn insert(&mut self, gap: Gap) {
         if gap.start < gap.end {
             self.gaps.insert(self.gaps.partition_point(|other| *other <= gap), gap);
@@ -110,7 +129,7 @@ impl Gaps {
 
     /// Returns whether a period can end earlier with `other`.
     pub fn shrink_in(&self, other: &Gaps) -> bool {
-        self.gaps.iter().any(|gap| !other.gaps.contains(gap))
+        self.gaps.iter().any(|gap| !other.gaps.contains(gap)) || self.outages.shrink_in(&other.outages)
     }
 }
 

@@ -11,6 +11,7 @@ pub mod gaps;
 pub(crate) mod heap_size;
 pub mod key;
 pub(crate) mod large_rows;
+pub(crate) mod outages;
 pub(crate) mod rewrite_round;
 pub mod snapshot;
 pub(crate) mod sparse;

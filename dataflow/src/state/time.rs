@@ -27,9 +27,11 @@ impl StepBack {
 #[derive(Clone)]
 pub(crate) struct RestoredClock {
     pub watermark: i64,
+    /// The time up to which a sequence or join had taken its records.
+    pub records: i64,
     pub gaps: Gaps,
 }
 
 impl RestoredClock {
-    pub const TIMELESS: &'static RestoredClock = &RestoredClock { watermark: NEVER, gaps: Gaps::EMPTY };
+    pub const TIMELESS: &'static RestoredClock = &RestoredClock { watermark: NEVER, records: NEVER, gaps: Gaps::EMPTY };
 }

@@ -1,7 +1,8 @@
 //! Snapshots as stored data.
 
 use crate::{COUNT, TestResult, assert_error, checkout, compile, data, has_message, start};
-use rarog_engine::{ErrorKind, Options, Program};
+use rarog_engine::{ErrorKind, Options, Program, Session};
+use rarog_testkit::stored::assert_rest;
 use serde_json::json;
 use std::fs;
 
@@ -52,34 +53,40 @@ fn stored_snapshots_resume() -> TestResult {
     let stored = checkout("tests/stored");
     let input = fs::read_to_string(stored.join("input.jsonl"))?;
     let lines: Vec<_> = input.split_inclusive('\n').collect();
+    let start = |file: &str, snapshot: Option<Vec<u8>>| -> TestResult<Session> {
+        let options = Options::new().directory(&stored).name(file);
+        let program = Program::compile(fs::read_to_string(stored.join(file))?, &options)?;
+        let Some(snapshot) = snapshot else {
+            let mut session = program.session().start()?;
+            session.push_json("", lines[..100].concat())?;
+            return Ok(session);
+        };
+        Ok(program.session().restore(snapshot).start()?)
+    };
+    let rest = |mut session: Session| -> TestResult<String> {
+        Ok(session.push_json("", lines[100..].concat())?.to_json_lines() + &session.finish()?.to_json_lines())
+    };
+    // Up to 0.5.0, some records before the snapshot were late. The folders have what followed then.
     let programs = [
-        ("operators", "operators.vpl"),
-        ("tables", "tables.vpl"),
-        ("analytics", "0.3.0/operators.vpl"),
-        ("trailing", "0.4.0/trailing.vpl"),
-        ("deadlines", "0.5.0/deadlines.vpl"),
+        ("operators", "operators.vpl", Some("on-file")),
+        ("tables", "tables.vpl", None),
+        ("analytics", "0.3.0/operators.vpl", Some("0.3.0/on-file")),
+        ("trailing", "0.4.0/trailing.vpl", None),
+        ("deadlines", "0.5.0/deadlines.vpl", Some("0.5.0/deadlines")),
     ];
     for (release, programs) in [("0.4.0", &programs[..4]), ("0.5.0", &programs[..])] {
-        for (name, file) in programs {
-            let program = Program::compile(
-                fs::read_to_string(stored.join(file))?,
-                &Options::new().directory(&stored).name(*file),
-            )?;
-            let mut uninterrupted = program.session().start()?;
-            uninterrupted.push_json("", lines[..100].concat())?;
+        for &(name, file, folder) in programs {
             let path = stored.join(format!("{release}/snapshots/{name}.snapshot"));
             if std::env::var_os("BLESS").is_some() && !path.exists() {
                 fs::create_dir_all(path.with_file_name(""))?;
-                fs::write(&path, uninterrupted.snapshot()?)?;
+                fs::write(&path, start(file, None)?.snapshot()?)?;
             }
-            let mut results = Vec::new();
-            for mut session in [uninterrupted, program.session().restore(fs::read(path)?).start()?] {
-                results.push(
-                    session.push_json("", lines[100..].concat())?.to_json_lines() + &session.finish()?.to_json_lines(),
-                );
+            let results = rest(start(file, Some(fs::read(path)?))?)?;
+            assert!(!results.is_empty());
+            match folder {
+                Some(folder) if release <= "0.5.0" => assert_rest(&results, file, folder),
+                _ => assert_eq!(results, rest(start(file, None)?)?, "{name} of {release}"),
             }
-            assert!(!results[0].is_empty());
-            assert_eq!(results[0], results[1], "{name} of {release}");
         }
     }
     Ok(())

@@ -11,6 +11,7 @@
 mod absence;
 mod aggregate_function;
 mod alarm;
+mod disorder;
 mod division;
 mod emission;
 mod expr_operator;
@@ -33,6 +34,7 @@ pub use aggregate_function::{
     ParameterKind,
 };
 pub use alarm::{Alarm, AlarmCommandFields, AlarmRecord, command_inputs};
+pub use disorder::{OrderKey, RecordOrder};
 pub use expr_operator::{BinOp, UnOp};
 pub use join_key::{EquivalenceClass, equivalence_classes, join_key};
 pub use key_clock::{KeyClock, KeyClockOperator};
@@ -254,6 +256,21 @@ pub struct ClockTerm {
     pub input: Option<InputId>,
     /// Sum of `out_of_order` along the longest path from the input to this stream, inclusive, in ns. Never negative.
     pub delay: i64,
+    /// Whether a stream on one of these paths sets `out_of_order`, even to zero.
+    #[serde(default)]
+    pub is_explicit: bool,
+}
+
+impl ClockTerm {
+    /// Returns whether it has no `out_of_order`. Plans of 0.5.0 have only the delay.
+    pub fn is_default(&self) -> bool {
+        !self.is_explicit && self.delay == 0
+    }
+
+    /// Returns the term of a stream that reads an input and sets no `out_of_order`.
+    pub fn of(input: Option<InputId>) -> ClockTerm {
+        ClockTerm { input, delay: 0, is_explicit: false }
+    }
 }
 
 /// A node of the graph.

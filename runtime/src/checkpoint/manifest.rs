@@ -190,6 +190,20 @@ pub struct FilePosition {
     /// The format and encoding of the file, unless it is UTF-8 lines.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub form: Option<TextForm>,
+    /// Set if the input is read in time order by default. The records so far are up to this time.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub reached: Option<i64>,
+    /// Set while the records after `offset` are read sorted.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sorted: Option<SortedPart>,
+}
+
+/// Records of an input that have turned out not to be in time order.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct SortedPart {
+    pub records: u64,
+    /// How many of them were processed, in their sorted order.
+    pub taken: u64,
 }
 
 #[cfg(test)]

@@ -50,7 +50,7 @@ pub use loss_policy::LossPolicy;
 pub(crate) use manifest::Manifest;
 pub use manifest::{
     FilePosition, FileProgress, InputPosition, LivePosition, OutputPosition, PartsId, ReplicaLayout, SinkManifest,
-    SourcePosition, StoredParts,
+    SortedPart, SourcePosition, StoredParts,
 };
 pub use output::StandardOutput;
 pub(crate) use parts::PartWriter;

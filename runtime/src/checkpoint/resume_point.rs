@@ -44,7 +44,10 @@ pub fn resume(
     let manifest = checkpoint.manifest.clone();
     let age = format_age(Clock::System.wall(), manifest.written);
     let place = match &manifest.input {
-        InputPosition::File(at) => format!("{} from byte {}", at.path, at.offset),
+        InputPosition::File(at) => match at.sorted {
+            Some(part) => format!("{}, sorted from byte {}, after {} records", at.path, at.offset, part.taken),
+            None => format!("{} from byte {}", at.path, at.offset),
+        },
         InputPosition::Live(_) => "after the messages that it covers".into(),
     };
     let seen = checkpoint.attachments.iter().cloned().map(SeenMessages::from_bytes).collect();

@@ -3,9 +3,8 @@
 //! The connector reports where a backlog ends. Invariant: while a backlog may hold records without a timestamp, every
 //! chunk marks it as unread, so that no absence fires (ADR 17). Records with timestamps need no such wait.
 
-use super::clocks::LinkNeed;
 use super::{IntakeState, LiveIntake};
-use crate::source::{ChunkBody, MessageBatch, MessageTimer, OpenSource};
+use crate::source::{ChunkBody, MessageBatch, MessageTimer, OpenSource, UnitMessages};
 use crate::support::clock::format_age;
 use rarog_connectors::connector::{Backlog, ConnectionState};
 use rarog_dataflow::batch::Timing;
@@ -103,20 +102,9 @@ impl LiveIntake {
     /// Checks whether an endpoint's next messages belong to a backlog.
     pub(super) fn poll_backlog(&self, state: &mut IntakeState, inlet: usize, now: Instant) {
         let Some(source) = state.sources[inlet].messages() else { return };
-        let mut stalled = Duration::ZERO;
-        if let Some(pings) = source.pings() {
-            let is_answered = pings.is_answered();
-            let need = self.clocks.lock().listen(inlet, is_answered, now);
-            match need {
-                LinkNeed::Nothing => {}
-                LinkNeed::Ping => pings.ping(),
-                LinkNeed::Backlog(silence) => {
-                    stalled = silence;
-                    pings.begin_backlog();
-                }
-            }
-        }
-        let backlog = source.backlog();
+        let stalled = self.poll_link(state, inlet, &*source, now);
+        let is_prolonged = self.clocks.lock().prolongs_backlog(inlet);
+        let backlog = if is_prolonged { Backlog::Unread } else { source.backlog() };
         let is_unread = backlog == Backlog::Unread;
         if is_unread == state.backlogs.is_unread(inlet) {
             return;
@@ -168,7 +156,7 @@ impl LiveIntake {
             && backlog.timing != Some(Timing::Arrival)
         {
             let timer = state.backlogs.timers.entry(inlet).or_insert_with(|| MessageTimer::new(&self.plan));
-            let times = timer.times(messages, wall, |topic| {
+            let times = timer.times(UnitMessages { messages, partition: 0, has_waited: true }, wall, |topic| {
                 let routes = self.parts.routes[inlet].iter().filter(|route| session.matches(&route.filter, topic));
                 routes.flat_map(|route| route.subscriptions.iter().copied()).collect()
             });

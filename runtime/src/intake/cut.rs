@@ -10,7 +10,7 @@ use crate::output::delivery::responses::Requests;
 use crate::source::{ChunkBody, MessageBatch, MessageEnvelope, OpenSource};
 use rarog_connectors::message::Message;
 use rarog_dataflow::batch::Chunk;
-use rarog_dataflow::decode::{DecodedChunk, DecodedMessages};
+use rarog_dataflow::decode::{DecodedChunk, DecodedMessages, TimeCarry};
 use rarog_dataflow::rt::PullResult;
 use std::sync::Arc;
 use std::time::{Instant, SystemTime};
@@ -149,15 +149,18 @@ impl LiveIntake {
         let clocks = self.clocks.clone();
         let replies = self.replies.clone();
         let decoder = self.decoder.clone();
+        let carry = TimeCarry::arrival(chunk.now.unwrap_or_default()).with_clocks(state.clock_chain.as_mut());
         PullResult::Chunk(Box::new(move || {
             let seq = chunk.seq;
             let DecodedMessages { chunk: mut decoded, messages: of_records } =
-                MessageEnvelope::decode(&messages, &readings, |incoming| decoder.messages(chunk, incoming));
+                MessageEnvelope::decode(&messages, &readings, |incoming| {
+                    decoder.messages_after(chunk, incoming, &carry)
+                });
             if !requests.is_empty() {
                 progress.responses.decoded(&decoded, requests, &of_records);
             }
+            bounds.apply(&mut decoded.chunk);
             decoded.skip(skipped);
-            bounds.apply(decoded.chunk.clocks.to_mut());
             replies.send(&mut decoded, source_of_inlet.as_deref());
             decoded.chunk.sender.causes = needs_causes.then(|| of_messages(messages.clone(), of_records.clone()));
             let one_each = of_records.len() == messages.len() && (0..).zip(&of_records).all(|(at, of)| at == *of);
@@ -167,7 +170,8 @@ impl LiveIntake {
             let timing = decoded.last_timing();
             clocks.lock().decoded_chunk(&decoded.chunk, timing);
             if let Some(ClockPromise(shared)) = &owed {
-                _ = shared.set((decoded.chunk.clocks.clone(), ChunkArrival::of(&decoded.chunk), timing));
+                let Chunk { clocks, disorder, .. } = &decoded.chunk;
+                _ = shared.set((clocks.clone(), disorder.clone(), ChunkArrival::of(&decoded.chunk), timing));
             }
             decoded
         }))
@@ -180,12 +184,15 @@ impl LiveIntake {
         let inputs = self.inputs;
         PullResult::Chunk(Box::new(move || {
             // This cannot deadlock: the chunk that sets the clocks was pulled earlier and waits for nothing.
-            let (of_records, arrival, timing) = shared.wait().clone();
+            let (of_records, disorder, arrival, timing) = shared.wait().clone();
             if let Some(clock) = of_records.last() {
                 clocks.lock().reached(chunk.source, *clock, arrival);
             }
             clocks.lock().decoded(chunk.source, chunk.seq, timing);
-            DecodedChunk::empty(Chunk { clocks: of_records, ..chunk }, inputs)
+            DecodedChunk::empty(
+                Chunk { clocks: of_records, disorder: disorder.for_source(chunk.source), ..chunk },
+                inputs,
+            )
         }))
     }
 }

@@ -4,6 +4,7 @@ use super::{IntakeState, LiveIntake, ObservedRecords};
 use crate::output::delivery::causes::{self, SourceText};
 use crate::output::delivery::progress::{ChunkInlets, ChunkOrigin};
 use crate::source::{MixedText, TextRecords};
+use crate::support::error::InputError;
 use rarog_dataflow::batch::{Chunk, MixedSources};
 use rarog_dataflow::decode::{DecodedMessages, RecordLines, TextSyntax, TimeCarry, batch_offset_after, interleave};
 use rarog_dataflow::rt::PullResult;
@@ -45,7 +46,7 @@ impl LiveIntake {
 
     fn time_carry(&self, state: &mut IntakeState, records: &TextRecords) -> TimeCarry {
         if self.gives_arrival_times(records) {
-            TimeCarry::arrival(state.wall)
+            TimeCarry::arrival(state.wall).with_clocks(state.clock_chain.as_mut())
         } else {
             state.carry_chains[records.source as usize].carry()
         }
@@ -75,6 +76,13 @@ impl LiveIntake {
             previous: (!self.gives_arrival_times(&records)).then(|| state.carry_chains[*source as usize].last_time()),
         });
         self.parts.progress.open(chunk.seq, inlet, ChunkOrigin::Positions);
+        let order_check = records.on_disorder.clone().map(|fail| {
+            (
+                fail,
+                state.position.sources[*source as usize].name.clone(),
+                state.carry_chains[*source as usize].last_time(),
+            )
+        });
         let carry = self.time_carry(state, &records);
         let source = self.source_identity(state, *source);
         let decoder = self.decoder.clone();
@@ -82,10 +90,15 @@ impl LiveIntake {
         PullResult::Chunk(Box::new(move || {
             let TextRecords { part, reading, bounds, has_waited, .. } = records;
             let mut decoded = decoder.text_of(&reading, chunk, &part, batch, &carry);
-            decoded.skip(skipped);
+            if let Some((fail, name, previous)) = order_check
+                && let Some((time, reached)) = decoded.chunk.far_straggler(previous.time())
+            {
+                fail(InputError::out_of_order(name, time, reached));
+            }
             // A line without a timestamp counts as written when it is read.
             decoded.chunk.has_waited = has_waited && decoded.chunk.arrival_time().is_none();
-            bounds.apply(decoded.chunk.clocks.to_mut());
+            bounds.apply(&mut decoded.chunk);
+            decoded.skip(skipped);
             decoded.chunk.sender.causes = source
                 .map(|source| causes::of_text(SourceText { source, lines: RecordLines::new(part, &mut decoded) }));
             clocks.lock().decoded_chunk(&decoded.chunk, decoded.last_timing());

@@ -127,6 +127,7 @@ impl LiveIntake {
         }
         for body in bodies {
             self.note_best_effort_rows(state, index, body);
+            self.note_queueing(state, index, body);
             self.count_backlog(state, index, body);
         }
         self.update_absence_hold(state, index, !bodies.is_empty());

@@ -17,6 +17,7 @@ mod cut_text;
 mod fill;
 pub(crate) mod history;
 mod linger;
+mod links;
 pub mod loading;
 mod partitions;
 pub(crate) mod peers;
@@ -54,8 +55,9 @@ use peers::{CheckpointNeed, Peers};
 use positions::BarrierPositions;
 use rarog_connectors::connector::{ConnectionState, IncidentHook, MessageSource};
 use rarog_connectors::message::Receipt;
+use rarog_dataflow::batch::disorder::Disorder;
 use rarog_dataflow::batch::{RecordClocks, Timing};
-use rarog_dataflow::decode::{Decoder, TimeCarryChain};
+use rarog_dataflow::decode::{ClockChain, Decoder, TimeCarryChain};
 use rarog_dataflow::observe::alarms::AlarmCommand;
 use rarog_dataflow::rt::{Intake, PullResult};
 use rarog_dataflow::run::EmissionPace;
@@ -162,6 +164,7 @@ struct IntakeState {
     seq: u64,
     wall: i64,
     carry_chains: Vec<TimeCarryChain>,
+    clock_chain: Option<ClockChain>,
     /// The source positions after the last chunk that was cut, as far as they are known before decoding.
     position: LivePosition,
     /// By inlet, the last message that was cut into a chunk.
@@ -218,7 +221,7 @@ impl IntakeState {
 }
 
 /// The clocks, the arrival and the last record's timing of a chunk that several sources share. Set once it is decoded.
-type SharedClocks = Arc<OnceLock<(RecordClocks, Option<ChunkArrival>, Option<Timing>)>>;
+type SharedClocks = Arc<OnceLock<(RecordClocks, Disorder, Option<ChunkArrival>, Option<Timing>)>>;
 
 impl LiveIntake {
     /// Creates an intake, which yields nothing until it is [attached](Self::attach). `idle` holds each source's idle
@@ -232,7 +235,9 @@ impl LiveIntake {
     ) -> LiveIntake {
         let mut clocks = SourceClocks::new(plan, idle, parts.clock.now());
         clocks.set_endpoints(parts.graph.clone(), &parts.routes);
-        clocks.watch_connections(plan, &parts.routes, parts.clock.wall());
+        if !parts.reads_past {
+            clocks.watch_links(plan, &parts.routes, parts.checkpointed_at);
+        }
         clocks.resume(&from, parts.checkpointed_at, parts.clock.wall());
         if let Some(member) = &parts.member {
             clocks.restrict_to(member.layout().process, &member.units().sources);
@@ -261,6 +266,10 @@ impl LiveIntake {
             seq: chunk,
             wall: 0,
             carry_chains: from.sources.iter().map(|source| TimeCarryChain::starting_at(source.time)).collect(),
+            clock_chain: ClockChain::starting_at(
+                plan,
+                from.sources.iter().map(|of| of.clock.unwrap_or(i64::MIN)).collect(),
+            ),
             position: from,
             taken: Vec::new(),
             unstored_sources: Vec::new(),
@@ -394,7 +403,7 @@ impl LiveIntake {
     /// Records the state of the connection of these sources.
     pub fn connected(&self, sources: &[u32], state: &ConnectionState) {
         for source in sources {
-            self.clocks.lock().connected(*source, state, self.parts.clock.now(), self.parts.clock.wall());
+            self.clocks.lock().connected(*source, state, self.parts.clock.now());
         }
         self.parts.wakers.wake();
     }
@@ -460,7 +469,7 @@ impl LiveIntake {
             // A wait for a disconnected unit can end by time alone.
             let waits =
                 !state.tickets.paused.is_empty() || state.merged.as_ref().is_some_and(|of| of.longest_wait().is_some());
-            if waits {
+            if waits || !state.is_full && self.clocks.lock().needs_poll(self.parts.clock.now()) {
                 self.parts.wakers.wake();
             }
             let of_waits = (self.parts.routes.len() > 1).then_some(if waits { WAIT_TICK } else { Duration::MAX });

@@ -64,11 +64,6 @@ fn attach_after_stop_closes_sources() {
 fn polls_again_after_filtered_messages() {
     let woken = Arc::new(AtomicBool::new(false));
     let wakers = Arc::new(Wakers::default());
-    let parts = IntakeParts { wakers, ..parts() };
-    let from = LivePosition { sources: vec![SourcePosition::default()], ..LivePosition::default() };
-    let intake = LiveIntake::new(parts, &Arc::default(), &[DEFAULT_IDLE], 0, from);
-    let note = woken.clone();
-    intake.on_data(Box::new(move || note.store(true, Ordering::Release)));
     let filter = "t".to_owned();
     let position_name = String::new();
     let route = SourceRoute {
@@ -80,6 +75,11 @@ fn polls_again_after_filtered_messages() {
         is_history: false,
         history_end: None,
     };
+    let parts = IntakeParts { wakers, routes: vec![vec![route.clone()]], ..parts() };
+    let from = LivePosition { sources: vec![SourcePosition::default()], ..LivePosition::default() };
+    let intake = LiveIntake::new(parts, &Arc::default(), &[DEFAULT_IDLE], 0, from);
+    let note = woken.clone();
+    intake.on_data(Box::new(move || note.store(true, Ordering::Release)));
     intake.attach(vec![OpenSource::Messages(Box::new(RoutedMessages::new(
         Arc::new(TwoMessages(AtomicUsize::new(0))),
         vec![route],

@@ -301,7 +301,7 @@ impl LiveIntake {
             idle: time.idle.map(Arc::new),
             loading,
             backlog_ends: time.backlog_ends.map(Arc::new),
-            connected_since: time.connected_since.map(Arc::new),
+            outages: (!time.outages.is_empty()).then(|| Arc::new(time.outages)),
             follows: time.follows.map(Arc::new),
             sender: ChunkSender { process, unit: state.position.ranking.lowest_rank(), ..Default::default() },
             ..Chunk::default()
@@ -385,9 +385,8 @@ impl LiveIntake {
             if member.units().is_merged(source) {
                 let clock = chunk.clocks.last().copied().unwrap_or(NEVER);
                 member.send_to_sequencer(SequencerInput::Reached { source, clock });
-                for clock in chunk.clocks.to_mut() {
-                    *clock = range.apply(*clock);
-                }
+                chunk.disorder.measured = chunk.stragglers(|_| range.reached);
+                chunk.move_clocks(|clock| range.apply(clock));
             }
             decoded
         }))

@@ -83,7 +83,7 @@ pub struct Unit {
     /// The unit that blocked its next record in the last round.
     pub held_by: Option<usize>,
     /// The highest time of its released records.
-    pub(super) clock: i64,
+    pub clock: i64,
     /// The time of the last released record that had one.
     last: i64,
     /// Its index in rank order.

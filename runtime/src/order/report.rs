@@ -1,6 +1,7 @@
 //! What an intake states about a source. It holds facts only; [`SourceTimes`](super::SourceTimes) draws the conclusions.
 
 use super::UnitState;
+use rarog_dataflow::batch::outage::Outage;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
@@ -15,8 +16,8 @@ pub struct SourceReport {
     pub front: i64,
     /// See [`rarog_dataflow::batch::Chunk::backlog_ends`].
     pub backlog_end: Option<i64>,
-    /// See [`rarog_dataflow::batch::Chunk::connected_since`].
-    pub connected_since: i64,
+    /// The latest one.
+    pub outage: Option<Outage>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -4,6 +4,8 @@
 
 use super::UnitState;
 use super::merge::{Pick, RecordTime, UnitMerge};
+use rarog_dataflow::batch::Chunk;
+use rarog_dataflow::batch::disorder::{Straggler, peaks};
 use rarog_dataflow::state::time::{FOREVER, NEVER};
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -42,15 +44,16 @@ pub struct ClockBounds {
     pub follows: Option<Arc<Vec<i64>>>,
     /// The partition of its first record.
     pub partition: u32,
+    /// The disorder within its partitions, which counts from its first record.
+    pub stragglers: Vec<Straggler>,
 }
 
 impl ClockBounds {
-    /// Limits the clocks of a chunk.
-    pub fn apply(&self, clocks: &mut [i64]) {
+    pub fn apply(self, chunk: &mut Chunk) {
         if let Some(limit) = self.limit {
-            let within = clocks.partition_point(|clock| *clock <= limit);
-            clocks[within..].fill(limit);
+            chunk.move_clocks(|clock| clock.min(limit));
         }
+        chunk.disorder.measured = self.stragglers;
     }
 }
 
@@ -64,6 +67,13 @@ pub struct Run {
     pub highest: i64,
     /// The lowest unit clock at any of its records.
     pub lowest: i64,
+}
+
+impl Run {
+    fn stragglers(&self, source: u32) -> Vec<Straggler> {
+        let behind = self.picks.iter().filter(|pick| pick.time != RecordTime::NONE && pick.time.first < pick.before);
+        peaks(behind.map(|pick| Straggler { record: 0, source, time: pick.time.first, clock: pick.before }))
+    }
 }
 
 /// The combined progress of a source's units.
@@ -173,6 +183,9 @@ impl UnitMerge {
             }
             ClockRule::Single | ClockRule::PerTopic => None,
         };
+        if class.clock == ClockRule::Slowest {
+            run.bounds.stragglers = class.sources.iter().flat_map(|source| run.stragglers(*source)).collect();
+        }
         let mut follows = None;
         for source in partners().filter(|source| later[*source].has_records) {
             follows.get_or_insert_with(|| vec![NEVER; later.len()])[source] = later[source].limit.min(run.highest);

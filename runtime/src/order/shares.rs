@@ -5,6 +5,7 @@
 
 use super::{Activity, SourceReport, UnitState};
 use rarog_dataflow::batch::IdleClock;
+use rarog_dataflow::batch::outage::Outage;
 use rarog_dataflow::state::time::{FOREVER, NEVER};
 use serde::{Deserialize, Serialize};
 use std::collections::VecDeque;
@@ -30,10 +31,12 @@ pub struct ClockRange {
     pub limit: i64,
     /// Whether a clock stays below the time of its record, so that records of that time in other shares are sorted with it.
     pub is_strict: bool,
+    /// The chunk's own share has reached this time.
+    pub reached: i64,
 }
 
 impl ClockRange {
-    pub const ANY: ClockRange = ClockRange { floor: NEVER, limit: FOREVER, is_strict: false };
+    pub const ANY: ClockRange = ClockRange { floor: NEVER, limit: FOREVER, is_strict: false, reached: NEVER };
 
     pub fn apply(self, clock: i64) -> i64 {
         clock.min(self.limit).saturating_sub(self.is_strict.into()).max(self.floor)
@@ -168,7 +171,12 @@ impl SourceShares {
         let reached = || self.shares.iter().map(|share| share.clock).max().unwrap_or(NEVER);
         let floor = reading().map(|(_, share)| share.clock).min().unwrap_or_else(reached);
         let limit = reading().filter(|(other, _)| Some(*other) != member).map(|(_, share)| share.clock).min();
-        ClockRange { floor: floor.saturating_sub(is_strict.into()), limit: limit.unwrap_or(FOREVER), is_strict }
+        ClockRange {
+            floor: floor.saturating_sub(is_strict.into()),
+            limit: limit.unwrap_or(FOREVER),
+            is_strict,
+            reached: member.map_or(NEVER, |member| self.shares[member].clock),
+        }
     }
 
     /// Returns the bounds for the next chunk of a share.
@@ -233,8 +241,11 @@ impl SourceShares {
         }
     }
 
-    pub fn connected_since(&self) -> i64 {
-        self.reports().map(|report| report.connected_since).max().unwrap_or(NEVER)
+    /// Returns the latest outage of any share, with those that overlap it.
+    pub fn outage(&self) -> Option<Outage> {
+        let outages = self.reports().filter_map(|report| report.outage);
+        let latest = outages.clone().max_by_key(|outage| outage.end)?;
+        outages.filter(|outage| outage.senders_back.max(Some(outage.end)) >= Some(latest.start)).reduce(Outage::union)
     }
 
     pub fn backlog_end(&self) -> Option<i64> {

@@ -3,6 +3,7 @@
 use super::shares::{ClockRange, Holder, SourceShares};
 use super::{SourceGraph, SourceReport, UnitState};
 use rarog_dataflow::batch::IdleClock;
+use rarog_dataflow::batch::outage::Outage;
 use rarog_dataflow::state::time::NEVER;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -15,7 +16,7 @@ pub struct ChunkTime {
     pub idle: Option<Vec<IdleClock>>,
     pub follows: Option<Vec<i64>>,
     pub backlog_ends: Option<Vec<i64>>,
-    pub connected_since: Option<Vec<i64>>,
+    pub outages: Vec<Outage>,
     pub clocks: ClockRange,
     /// The highest watermark reached while its source was idle.
     pub overtaken: i64,
@@ -138,15 +139,12 @@ impl SourceTimes {
             idle: if marks.iter().all(|mark| *mark == IdleClock::Active) { None } else { Some(marks) },
             follows,
             backlog_ends: None,
-            connected_since: None,
+            outages: self.sources.iter().filter_map(SourceShares::outage).collect(),
             clocks: ClockRange::ANY,
             overtaken: self.sources.get(source as usize).map_or(NEVER, |shares| shares.overtaken),
         };
         if self.sources.iter().any(|shares| shares.backlog_end().is_some()) {
             time.backlog_ends = Some(self.sources.iter().map(|shares| shares.backlog_end().unwrap_or(NEVER)).collect());
-        }
-        if self.sources.iter().any(|shares| shares.connected_since() != NEVER) {
-            time.connected_since = Some(self.sources.iter().map(SourceShares::connected_since).collect());
         }
         time
     }

@@ -172,7 +172,7 @@ impl LivePipeline {
             plan: self.plan.clone(),
             log: watch.log_hook().into(),
             // Report from another thread: the reader holds the intake lock, which stopping the pipeline needs.
-            failed: Box::new(move |error| {
+            failed: Arc::new(move |error| {
                 let of_text = of_text.clone();
                 thread::spawn(move || of_text.fail(error.into()));
             }),

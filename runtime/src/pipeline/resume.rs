@@ -42,7 +42,7 @@ pub enum ResumeError {
     FileRun { pipeline: String },
     #[error("the checkpoints of {pipeline} belong to a live run; use a different --name or --checkpoint-dir")]
     LiveRun { pipeline: String },
-    #[error("all inputs were already read to the end; use --forget to start over")]
+    #[error("all inputs were already read to the end; use --forget to start over, and --end keep if they will grow")]
     InputsEnded,
     #[error("all inputs were already read to the end; to read others, delete the group and deploy it again")]
     OtherInputsAfterEnd,

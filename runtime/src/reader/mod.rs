@@ -7,5 +7,5 @@ mod supply;
 pub(crate) mod table_text;
 pub mod unpack;
 
-pub use progress::{FileMarks, FileProgress, LogRotation};
+pub use progress::{FileMarks, FileProgress, LogRotation, SortedRange};
 pub use supply::{supply_from, text_format};

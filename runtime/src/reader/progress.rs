@@ -36,6 +36,16 @@ pub struct FileProgress {
     /// If set, this is no position, and describes the rotated files of `path`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rotation: Option<Box<LogRotation>>,
+    /// The consecutive ranges after `offset` whose records are being taken in time order. A file that has grown has several.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub sorted: Vec<SortedRange>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SortedRange {
+    pub end: u64,
+    /// The number of its earliest records that were read.
+    pub taken: u64,
 }
 
 /// Recognizes the first `end` bytes of a text by the CRC-32 of their first and last kibibyte.

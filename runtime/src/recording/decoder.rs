@@ -34,7 +34,7 @@ impl ChunkDecoder {
             None => self.decode_messages(decoder, recorded, chunk),
         };
         decoded.skip(recorded.header.skipped.clone());
-        recorded.header.adjust(decoded.chunk.clocks.to_mut());
+        recorded.header.adjust(&mut decoded.chunk);
         decoded
     }
 

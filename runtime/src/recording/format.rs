@@ -9,6 +9,8 @@
 
 use crate::checkpoint::migrate::replicas::RecordedReplica;
 use crate::wiring::Wiring;
+use rarog_dataflow::batch::disorder::Straggler;
+use rarog_dataflow::batch::outage::{Loss, Outage};
 use rarog_dataflow::batch::{Chunk, ChunkSender, IdleClock};
 use rarog_dataflow::clock::history::ChunkHistory;
 use rarog_dataflow::decode::{DecodedChunk, RecordedBytes};
@@ -175,7 +177,10 @@ pub struct ChunkHeader {
     #[serde(skip_serializing_if = "is_default")]
     pub backlog_ends: Option<Arc<Vec<i64>>>,
     #[serde(skip_serializing_if = "is_default")]
-    pub connected_since: Option<Arc<Vec<i64>>>,
+    pub outages: Option<Arc<Vec<Outage>>>,
+    /// Up to 0.5.0, the end of the latest declared gap of each source, or `i64::MIN`.
+    #[serde(skip_serializing_if = "is_default")]
+    pub connected_since: Option<Vec<i64>>,
     #[serde(skip_serializing_if = "is_default")]
     pub loading: bool,
     #[serde(skip_serializing_if = "is_default")]
@@ -188,6 +193,9 @@ pub struct ChunkHeader {
     /// Clocks without records, after those of the records.
     #[serde(skip_serializing_if = "is_default")]
     pub clocks: Vec<i64>,
+    /// The records that the intake has found to be out of order.
+    #[serde(skip_serializing_if = "is_default")]
+    pub stragglers: Vec<Straggler>,
     /// Set if the records are text lines instead of messages.
     #[serde(skip_serializing_if = "is_default")]
     pub text: Option<TextTime>,
@@ -217,6 +225,11 @@ pub enum TextTime {
     After(i64),
 }
 
+fn declared_gaps(ends: &[i64]) -> Arc<Vec<Outage>> {
+    let gap = |(source, &end)| Outage { source, start: NEVER, end, senders_back: None, loss: Loss::Declared };
+    Arc::new((0..).zip(ends).map(gap).filter(|gap| gap.end != NEVER).collect())
+}
+
 impl ChunkHeader {
     pub fn of(decoded: &DecodedChunk) -> ChunkHeader {
         let chunk = &decoded.chunk;
@@ -233,12 +246,13 @@ impl ChunkHeader {
             follows: chunk.follows.as_ref().map(|follows| limits(follows.len())),
             has_waited: chunk.has_waited,
             backlog_ends: chunk.backlog_ends.clone(),
-            connected_since: chunk.connected_since.clone(),
+            outages: chunk.outages.clone(),
             loading: chunk.loading,
             end: chunk.end,
             min_clock: of_records.first().copied().filter(|clock| *clock > original.first),
             max_clock: of_records.last().copied().filter(|clock| *clock < original.last),
             clocks: others.to_vec(),
+            stragglers: chunk.disorder.measured.clone(),
             history: chunk.history.clone(),
             commands: chunk.commands.clone(),
             retries: chunk.retries.clone(),
@@ -257,7 +271,7 @@ impl ChunkHeader {
             follows: self.follows.as_ref().map(|all| Arc::new(all.iter().map(|of| of.unwrap_or(NEVER)).collect())),
             has_waited: self.has_waited,
             backlog_ends: self.backlog_ends.clone(),
-            connected_since: self.connected_since.clone(),
+            outages: self.outages.clone().or_else(|| self.connected_since.as_deref().map(declared_gaps)),
             loading: self.loading,
             end: self.end,
             history: self.history.clone(),
@@ -269,10 +283,10 @@ impl ChunkHeader {
     }
 
     /// Turns the clocks of the decoded records into those of the chunk.
-    pub fn adjust(&self, clocks: &mut Vec<i64>) {
-        for clock in clocks.iter_mut() {
-            *clock = (*clock).max(self.min_clock.unwrap_or(NEVER)).min(self.max_clock.unwrap_or(i64::MAX));
-        }
+    pub fn adjust(&self, chunk: &mut Chunk) {
+        chunk.move_clocks(|clock| clock.max(self.min_clock.unwrap_or(NEVER)).min(self.max_clock.unwrap_or(i64::MAX)));
+        chunk.disorder.measured.clone_from(&self.stragglers);
+        let clocks = chunk.clocks.to_mut();
         for clock in &self.clocks {
             clocks.push(*clocks.last().unwrap_or(clock).max(clock));
         }

@@ -2,12 +2,13 @@
 //!
 //! Files are tracked by identity, not by name, so a rotated file is read to its end once.
 
-use super::SourcePosition;
 use super::file_text::FileText;
 use super::file_tracker::FileTracker;
 use super::held_text::FileBatch;
 use super::rotation::{is_compressed, log_of, marks_until, rotated_files};
+use super::sorted_files::{SortedFiles, SortedPositions};
 use super::tracked_file::{TrackedFile, id_of};
+use super::{SourcePosition, TextStart};
 use crate::reader::merge::{ByteSource, CHUNK_RECORDS, FileMerge, OrderedRecords, chunk_scale};
 use crate::reader::text_format;
 use crate::reader::unpack::WholeFile;
@@ -18,7 +19,7 @@ use crate::support::error::InputError;
 use crate::support::stop::Stop;
 use crate::wiring::file_share::FileShare;
 use parking_lot::Mutex;
-use rarog_connectors::connector::IncidentHook;
+use rarog_connectors::connector::{IncidentHook, SourceHooks};
 use rarog_connectors::file_input::{FileSet, PathMatcher};
 use rarog_connectors::text::LineFormat;
 use rarog_dataflow::decode::TimedRecords;
@@ -44,6 +45,8 @@ pub(super) enum FeedItem {
     Records(FileBatch),
     /// The positions have changed without a record, as when a quiet log is rotated.
     Moved(Vec<FileProgress>),
+    /// The next records are sorted ones, or again in the order of their files.
+    Order(Option<Box<SortedPositions>>),
     End,
     Failed(InputError),
 }
@@ -65,6 +68,7 @@ pub(super) struct FileFeed {
 }
 
 /// The configuration of the reader thread.
+#[derive(Clone)]
 pub(super) struct FeedStart {
     pub set: FileSet,
     /// The files to read, if several workers divide them.
@@ -82,8 +86,10 @@ impl FileFeed {
         let has_times = start.set.is_glob() || start.set.sorts;
         let wake = start.wake.clone();
         let chunk_records = CHUNK_RECORDS * start.chunk_scale();
-        let read = move |out: &FeedSender| if start.set.sorts { sort(&start, out) } else { track(&start, out) };
-        Ok(FileFeed { chunk_records, ..FileFeed::spawn(wake, has_times, read)? })
+        let feed = move |out: &FeedSender| {
+            if start.set.period.is_some() { sort_period(&start, out) } else { read(start, out) }
+        };
+        Ok(FileFeed { chunk_records, ..FileFeed::spawn(wake, has_times, feed)? })
     }
 
     pub fn of_history(wake: Arc<dyn Fn() + Send + Sync>, records: HistoryRecords) -> io::Result<FileFeed> {
@@ -161,6 +167,36 @@ impl FeedSender {
 }
 
 impl FeedStart {
+    pub fn new(
+        set: FileSet,
+        share: Option<FileShare>,
+        start: &TextStart,
+        subscriptions: &[u32],
+        hooks: &SourceHooks,
+    ) -> FeedStart {
+        let mut feed = FeedStart {
+            set,
+            share,
+            plan: start.plan.clone(),
+            subscriptions: subscriptions.to_vec(),
+            saved: Vec::new(),
+            incident: hooks.incident.clone(),
+            log: start.log.clone(),
+            wake: hooks.wake.clone(),
+        };
+        feed.saved = feed.positions(&start.position, start.stored_at);
+        feed
+    }
+
+    /// Returns whether the unread records have to be sorted. Files that cannot be read fail later.
+    pub fn needs_sorting(&self) -> bool {
+        let silent = FeedStart { incident: Arc::new(drop), log: Arc::new(|_| {}), ..self.clone() };
+        self.saved.iter().any(|saved| !saved.sorted.is_empty())
+            || !self.set.follows
+                && self.plan.needs_time_order()
+                && FileTracker::open(&silent).is_ok_and(|tracker| !tracker.by_time().check_order())
+    }
+
     pub fn merge<S: ByteSource>(&self) -> FileMerge<S> {
         let log = self.log.clone();
         let mut merge = FileMerge::new(&self.plan, Some(&self.subscriptions), Box::new(move |line| log(line)));
@@ -297,7 +333,22 @@ impl FeedStart {
     }
 }
 
-fn sort(start: &FeedStart, out: &FeedSender) -> Result<(), InputError> {
+fn read(mut start: FeedStart, out: &FeedSender) -> Result<(), InputError> {
+    if start.set.sorts || start.needs_sorting() {
+        let tracker = FileTracker::open(&start)?.by_time();
+        let (mut files, positions) = SortedFiles::read(tracker, || out.max_records().is_none())?;
+        start.saved = positions.ends.clone();
+        out.send(FeedItem::Order(Some(Box::new(positions))));
+        out.send_all(|most| files.next_records(most))?;
+        if !start.set.follows {
+            return Ok(());
+        }
+        out.send(FeedItem::Order(None));
+    }
+    track(&start, out)
+}
+
+fn sort_period(start: &FeedStart, out: &FeedSender) -> Result<(), InputError> {
     let mut merge = start.merge();
     let listed = if start.set.is_glob() { start.list(&mut merge)? } else { vec![start.set.path.clone()] };
     let mut files = if start.set.has_rotated { start.rotated(&listed) } else { Vec::new() };

@@ -15,6 +15,7 @@ use crate::reader::{FileProgress, LogRotation};
 use crate::support::error::InputError;
 use rarog_connectors::connector::Incident;
 use rarog_connectors::file_input::PathMatcher;
+use rarog_dataflow::decode::RecordTimer;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::io::{self, ErrorKind};
@@ -125,6 +126,17 @@ impl<'s> FileTracker<'s> {
         Ok(tracker)
     }
 
+    /// Lets the records of a single file have their event times too.
+    pub fn by_time(mut self) -> FileTracker<'s> {
+        self.merge.by_time = true;
+        self
+    }
+
+    /// See [`FileMerge::check_order`].
+    pub fn check_order(self) -> bool {
+        self.merge.check_order(RecordTimer::new(&self.start.plan, Some(&self.start.subscriptions)).only_times())
+    }
+
     /// Returns `None` if no file has a record now.
     pub fn next_batch(&mut self, max_records: usize) -> Result<Option<FileBatch>, InputError> {
         let records = self.merge.next_records(max_records)?;
@@ -143,7 +155,7 @@ impl<'s> FileTracker<'s> {
     }
 
     /// Those of the open files come last.
-    fn positions(&mut self) -> Vec<FileProgress> {
+    pub fn positions(&mut self) -> Vec<FileProgress> {
         self.has_moved = false;
         let mut positions: Vec<_> = self.logs.iter().map(|(log, rotation)| rotation.clone().stored(log)).collect();
         positions.extend_from_slice(&self.dormant);

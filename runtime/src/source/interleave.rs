@@ -4,7 +4,6 @@
 //! the time that it would have reached with separate chunks.
 
 use super::{CHUNK_PAYLOAD_BYTES, ChunkBody, MessageBatch};
-use crate::order::ClockBounds;
 use rarog_dataflow::batch::MixedSources;
 use rarog_dataflow::state::time::{FOREVER, NEVER};
 use std::sync::Arc;
@@ -84,6 +83,7 @@ impl BatchGroup {
                 let reached = span.highest.min(batch.bounds.limit.unwrap_or(FOREVER)).max(NEVER + 1);
                 follows[source as usize] = follows[source as usize].max(reached);
             }
+            all.bounds.stragglers.extend(batch.bounds.stragglers);
             all.messages.extend(batch.messages);
             all.readings.extend(batch.readings);
             all.inlets.resize(all.messages.len(), endpoint as u32);
@@ -93,7 +93,7 @@ impl BatchGroup {
             }
         }
         all.mixed = Some(MixedSources::new(message_sources));
-        all.bounds = ClockBounds { follows: Some(Arc::new(follows)), ..ClockBounds::default() };
+        all.bounds.follows = Some(Arc::new(follows));
         Some((first_endpoint, ChunkBody::Messages(all)))
     }
 }

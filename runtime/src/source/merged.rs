@@ -1,6 +1,6 @@
 //! Connects the open sources of one worker to a [`UnitMerge`]: reports their units to it, and takes what it releases.
 
-use super::message_timer::{MessageTimer, RecordTimes};
+use super::message_timer::{MessageTimer, RecordTimes, UnitMessages};
 use super::mixed_text::TextRuns;
 use super::{BatchSpan, ChunkBody, OpenSource, RoutedMessages};
 use crate::order::{
@@ -317,7 +317,8 @@ impl MergedSources {
             if messages.len() == context.rows {
                 state = state.min(UnitState::Backlog);
             }
-            times = endpoint.times(routed, &messages, context.wall);
+            let unit = UnitMessages { messages: &messages, partition: 0, has_waited: state.is_behind() };
+            times = endpoint.times(routed, unit, context.wall);
             endpoint.messages = messages.into();
         }
         self.update(endpoint.units[0], times, state, context);
@@ -336,7 +337,8 @@ impl MergedSources {
         let mut offered: Vec<RecordTimes> = Vec::new();
         let states = partitions.poll(&mut |partition, messages| {
             offered.resize(offered.len().max(partition + 1), RecordTimes::default());
-            offered[partition] = endpoint.times(routed, messages, context.wall);
+            offered[partition] =
+                endpoint.times(routed, UnitMessages { messages, partition, has_waited: true }, context.wall);
         });
         offered.resize(states.len(), RecordTimes::default());
         let are_known = is_read || states.iter().any(|state| state.rest != PartitionRest::Unknown);
@@ -386,7 +388,10 @@ impl MergedSources {
         }
         let mut bodies = Vec::new();
         let mut texts = TextRuns::default();
-        for run in runs {
+        for mut run in runs {
+            if !run.bounds.stragglers.is_empty() && self.has_clock_of_one_unit(&run) {
+                run.bounds.stragglers.clear();
+            }
             let class = &self.merge.classes[run.class];
             let index = class.endpoint;
             let can_mix = matches!(&sources[index], OpenSource::Text(text) if text.can_mix())
@@ -418,6 +423,14 @@ impl MergedSources {
             }
         }
         bodies
+    }
+
+    /// Returns whether operators see the disorder of a run's unit by themselves, and so at the exact record.
+    fn has_clock_of_one_unit(&self, run: &Run) -> bool {
+        let units = self.merge.units.iter().filter(|unit| unit.class == run.class && unit.clock != NEVER);
+        self.rules.scope == MergeScope::All
+            && run.bounds.limit.is_none_or(|limit| limit >= run.highest)
+            && units.count() == 1
     }
 
     /// Without clocks, the records of one endpoint can share a chunk.
@@ -529,11 +542,11 @@ enum UnitKind<'k> {
 }
 
 impl MergedEndpoint {
-    fn times(&mut self, routed: &RoutedMessages, messages: &[Message], wall: i64) -> RecordTimes {
-        if messages.is_empty() {
+    fn times(&mut self, routed: &RoutedMessages, unit: UnitMessages<'_>, wall: i64) -> RecordTimes {
+        if unit.messages.is_empty() {
             return RecordTimes::default();
         }
-        self.timer.times(messages, wall, |topic| {
+        self.timer.times(unit, wall, |topic| {
             let routes = self.routes.iter().filter(|route| routed.source.matches(&route.filter, topic));
             let matters = routes.clone().any(|route| self.related.contains(&route.source));
             routes.filter(|_| matters).flat_map(|route| route.subscriptions.iter().copied()).collect()

@@ -4,7 +4,7 @@ use super::envelope::MessageEnvelope;
 use crate::order::RecordTime;
 use rarog_connectors::message::Message;
 use rarog_dataflow::batch::{Chunk, Timing, phase};
-use rarog_dataflow::decode::{DecodedMessages, Decoder, TopicReading};
+use rarog_dataflow::decode::{ClockChain, DecodedMessages, Decoder, TimeCarry, TopicReading};
 use rarog_dataflow::limits::max_ahead_ns;
 use rarog_plan::plan::Plan;
 use std::collections::HashMap;
@@ -19,6 +19,14 @@ pub struct RecordTimes {
     pub timing: Option<Timing>,
 }
 
+/// The next messages of a session, or of one partition.
+pub struct UnitMessages<'m> {
+    pub messages: &'m [Message],
+    pub partition: usize,
+    /// Whether they belong to a backlog.
+    pub has_waited: bool,
+}
+
 /// Uses a separate decoder, so that it does not affect the main decoder's warnings or codec state.
 pub struct MessageTimer {
     decoder: Decoder,
@@ -27,6 +35,9 @@ pub struct MessageTimer {
     are_rows: Vec<bool>,
     /// By input, whether it has `timestamp: null`.
     are_by_arrival: Vec<bool>,
+    first_clocks: Option<ClockChain>,
+    /// By partition.
+    clocks: Vec<Option<ClockChain>>,
 }
 
 impl MessageTimer {
@@ -36,13 +47,21 @@ impl MessageTimer {
             are_rows: (0..plan.inputs.len() as u32).map(|input| plan.is_time_only_a_version(input)).collect(),
             are_by_arrival: plan.inputs.iter().map(|input| decoder.is_by_arrival(&input.event)).collect(),
             readings: HashMap::new(),
+            first_clocks: ClockChain::starting_at(plan, Vec::new()),
+            clocks: Vec::new(),
             decoder,
         }
     }
 
     /// Returns the time of each message. `subscriptions` returns those that read a topic, or none if its order does
     /// not matter.
-    pub fn times(&mut self, messages: &[Message], wall: i64, subscriptions: impl Fn(&str) -> Vec<u32>) -> RecordTimes {
+    pub fn times(
+        &mut self,
+        unit: UnitMessages<'_>,
+        wall: i64,
+        subscriptions: impl Fn(&str) -> Vec<u32>,
+    ) -> RecordTimes {
+        let UnitMessages { messages, partition, has_waited } = unit;
         let mut readings: Vec<Arc<TopicReading>> = Vec::with_capacity(messages.len());
         for run in messages.chunk_by(|one, next| Arc::ptr_eq(&one.topic, &next.topic)) {
             if self.readings.len() >= READINGS_LIMIT {
@@ -56,13 +75,20 @@ impl MessageTimer {
             });
             readings.resize(readings.len() + run.len(), reading.clone());
         }
-        let chunk = Chunk { now: Some(wall), ..Chunk::default() };
+        let chunk = Chunk { now: Some(wall), has_waited, ..Chunk::default() };
+        self.clocks.resize(self.clocks.len().max(partition + 1), self.first_clocks.clone());
+        let carry = TimeCarry::arrival(wall).with_clocks(self.clocks[partition].as_mut());
         let DecodedMessages { chunk: decoded, messages: of_records } =
-            MessageEnvelope::decode(messages, &readings, |incoming| self.decoder.messages(chunk, incoming));
-        // A record that no stream reads has no row, and matters only if it moves the clock.
+            MessageEnvelope::decode(messages, &readings, |incoming| {
+                self.decoder.messages_after(chunk, incoming, &carry)
+            });
+        // A record that no stream reads has no row, and matters only if it moves the clock or is out of order.
+        let clocks = decoded.chunk.clocks.times();
         let mut previous = None;
-        let moves = |clock: &i64| (previous.replace(*clock) < Some(*clock)).then_some(*clock);
-        let mut record_times: Vec<Option<i64>> = decoded.chunk.clocks.times().iter().map(moves).collect();
+        let matters =
+            |(clock, time): (&i64, i64)| (previous.replace(*clock) < Some(*clock) || time < *clock).then_some(time);
+        let mut record_times: Vec<_> =
+            clocks.iter().zip(decoded.chunk.record_times(0..clocks.len())).map(matters).collect();
         for (input, rows) in decoded.inputs.iter().enumerate() {
             for (pos, &time) in rows.iter().flat_map(|rows| rows.pos.iter().zip(rows.time.iter())) {
                 let is_future = time > wall.saturating_add(max_ahead_ns());

@@ -17,12 +17,13 @@ mod open_text;
 mod polled_table;
 mod position;
 mod rotation;
+mod sorted_files;
 mod tracked_file;
 
 pub use envelope::MessageEnvelope;
 pub use interleave::{BatchSpan, interleave};
 pub use merged::{MergeScope, MergedProgress, MergedSources, PollContext};
-pub use message_timer::MessageTimer;
+pub use message_timer::{MessageTimer, UnitMessages};
 pub use mixed_text::MixedText;
 pub use open_text::{OpenText, TextRecords, TextStart};
 pub use polled_table::{PolledTable, RefreshPart};
@@ -31,6 +32,7 @@ pub use position::{SourcePosition, TextEvidence};
 use crate::order::ClockBounds;
 use crate::support::clock::Clock;
 use crate::wiring::{SourceEndpoint, SourceRoute};
+use file_feed::FeedStart;
 use file_text::FileText;
 use rarog_connectors::connector::{Incident, MessageSource, OpenConnectorSource, SourceHooks};
 use rarog_connectors::error::OpenError;
@@ -162,6 +164,14 @@ impl OpenSource {
         let readings = decoder.readings();
         let SourceEndpoint { mut setup, routes, files, .. } = end;
         let what = setup.describe();
+        let subscriptions: Vec<u32> = routes.iter().flat_map(|route| route.subscriptions.clone()).collect();
+        if let Some(set) = setup.files()
+            && setup.is_repeatable()
+            && set.is_single_text()
+            && FeedStart::new(set.clone(), None, &start, &subscriptions, &hooks).needs_sorting()
+        {
+            setup.sort();
+        }
         let mut single_file = None;
         if let Some(set) = setup.files()
             && setup.is_repeatable()
@@ -177,7 +187,6 @@ impl OpenSource {
             setup.resume_after(rows);
         }
         let source = setup.open(start.position.offset, hooks)?;
-        let subscriptions: Vec<u32> = routes.iter().flat_map(|route| route.subscriptions.clone()).collect();
         let source_index = routes.first().map_or(0, |route| route.source);
         Ok(match source {
             OpenConnectorSource::Messages(source) => {

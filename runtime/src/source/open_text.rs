@@ -3,8 +3,10 @@
 use super::file_feed::{FeedItem, FeedStart, FileFeed};
 use super::file_text::FileText;
 use super::held_text::{FileBatch, HeldText};
+use super::sorted_files::SortedPositions;
 use super::{SourcePosition, TextEvidence};
 use crate::order::{ClockBounds, RecordTime, UnitState};
+use crate::reader::merge::CHECKED_BYTES;
 use crate::reader::{FileProgress, supply_from, text_format};
 use crate::source::history::{HistoryCursor, HistoryRecords};
 use crate::support::error::InputError;
@@ -43,7 +45,11 @@ pub struct TextRecords {
     pub bounds: ClockBounds,
     /// The position after the records, if they are historical.
     pub cursor: Option<HistoryCursor>,
+    /// Set if the records must be in time order, and nothing has checked that.
+    pub on_disorder: Option<FailureHook>,
 }
+
+pub type FailureHook = Arc<dyn Fn(InputError) + Send + Sync>;
 
 /// The start position and the callbacks of a text source.
 pub struct TextStart {
@@ -54,7 +60,7 @@ pub struct TextStart {
     /// Receives the note on the detected format.
     pub log: Arc<dyn Fn(&str) + Send + Sync>,
     /// Called when the text cannot be read.
-    pub failed: Box<dyn Fn(InputError) + Send + Sync>,
+    pub failed: FailureHook,
 }
 
 /// An open text source.
@@ -86,6 +92,10 @@ pub struct OpenText {
     held: HeldText,
     /// Set for a history.
     cursor: Option<HistoryCursor>,
+    /// Set while the records are sorted ones.
+    sorted: Option<Box<SortedPositions>>,
+    /// The size of the records that were taken.
+    bytes: usize,
 }
 
 enum TextInput {
@@ -147,6 +157,8 @@ impl OpenText {
             timer: None,
             held: HeldText::default(),
             cursor: None,
+            sorted: None,
+            bytes: 0,
         }
     }
 
@@ -170,7 +182,7 @@ impl OpenText {
     pub(super) fn of_files(
         set: FileSet,
         share: Option<FileShare>,
-        SourceHooks { wake, incident, .. }: SourceHooks,
+        hooks: SourceHooks,
         start: TextStart,
         source: u32,
         subscriptions: &[u32],
@@ -180,19 +192,7 @@ impl OpenText {
         let is_live = set.follows;
         let starts_at_end = set.starts_at_end;
         let is_first = set.follows && !(start.position.has_horizons && start.position.former_paths.is_empty());
-        let plan = start.plan.clone();
-        let log = start.log.clone();
-        let mut feed = FeedStart {
-            set,
-            share,
-            plan,
-            subscriptions: subscriptions.to_vec(),
-            saved: Vec::new(),
-            incident,
-            log,
-            wake,
-        };
-        feed.saved = feed.positions(&start.position, start.stored_at);
+        let feed = FeedStart::new(set, share, &start, subscriptions, &hooks);
         let first_positions = is_first.then(|| feed.saved.clone());
         let text = OpenText::of_input(TextInput::Files(FileFeed::start(feed)?), start, source, subscriptions, reading);
         Ok(OpenText { first_positions, starts_at_end, is_live, ..text })
@@ -297,6 +297,7 @@ impl OpenText {
         if let Some(cursor) = &mut self.cursor {
             cursor.advance(&records);
         }
+        let files = self.sorted.as_mut().map_or(files, |sorted| sorted.pass(&records));
         let part = TextChunk { end_offset: files.last().map_or(0, |last| last.offset), ..records.into_chunk(0) };
         let form = files.last().and_then(|last| last.form.clone());
         TextRecords { files, ..self.records(part, form) }
@@ -320,7 +321,17 @@ impl OpenText {
     }
 
     fn records(&mut self, part: TextChunk, form: Option<TextForm>) -> TextRecords {
+        self.bytes += part.text.len();
+        // Both count bytes only roughly.
+        let is_unchecked = self.bytes > CHECKED_BYTES / 2
+            && self.is_file()
+            && !self.is_live
+            && self.sorted.is_none()
+            && self.cursor.is_none()
+            && part.syntax != TextSyntax::Evt
+            && self.start.plan.needs_time_order();
         TextRecords {
+            on_disorder: is_unchecked.then(|| self.start.failed.clone()),
             evidence: self.evidence_after(&part),
             part,
             form,
@@ -364,6 +375,10 @@ impl OpenText {
                 }
                 Some(FeedItem::Moved(positions)) => {
                     self.moved_positions = Some(positions);
+                    return self.next(limit);
+                }
+                Some(FeedItem::Order(sorted)) => {
+                    self.sorted = sorted;
                     return self.next(limit);
                 }
                 Some(FeedItem::Failed(error)) => return Err(error),

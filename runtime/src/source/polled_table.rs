@@ -10,7 +10,6 @@ use crate::wiring::tables::TableRoute;
 use rarog_connectors::poll::PolledSource;
 use rarog_dataflow::batch::Chunk;
 use rarog_dataflow::decode::{DecodedChunk, Decoder, TextChunk, TopicReading};
-use rarog_dataflow::state::time::NEVER;
 use rarog_plan::hash::hash128;
 use rarog_plan::plan::{CHANGE_MEMBER, TABLE_MEMBER, TableCommand};
 use serde_json::json;
@@ -157,7 +156,7 @@ impl PolledTable {
         };
         if self.table.is_only_source {
             // After the end command, the table is complete up to the text's arrival time, regardless of row timestamps.
-            decoded.chunk.clocks.to_mut().fill(NEVER);
+            decoded.chunk.stop_clocks();
             decoded.chunk.clocks.to_mut().extend(self.text.is_none().then_some(self.arrival_time));
         }
         decoded

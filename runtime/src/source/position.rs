@@ -6,6 +6,7 @@ use crate::reader::{FileMarks, FileProgress};
 use crate::wiring::Wiring;
 use rarog_connectors::file_input::FileSet;
 use rarog_connectors::text::LastRows;
+use rarog_dataflow::batch::outage::Outage;
 use rarog_dataflow::decode::TextForm;
 use rarog_plan::edit::{Edit, Endpoint, PositionKeeper};
 use serde::{Deserialize, Serialize};
@@ -36,6 +37,12 @@ pub struct SourcePosition {
     /// Whether its latest record had no timestamp.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_untimed: bool,
+    /// Whether its latest message was one that the server does not queue.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_best_effort: bool,
+    /// Set if its server is unreachable, or its senders are still awaited.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub outage: Option<Outage>,
     /// Whether the initial load of its table is incomplete.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_loading: bool,

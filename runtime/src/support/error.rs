@@ -8,6 +8,8 @@ use rarog_connectors::access::AccessError;
 use rarog_connectors::connector::ConnectionError;
 use rarog_connectors::error::{ConfigError, OpenError, ReadError};
 use rarog_dataflow::state::files;
+use rarog_plan::value::Value;
+use rarog_plan::value::text::to_text;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -109,6 +111,13 @@ pub struct PolicyViolations(pub Vec<(String, AccessError)>);
 pub enum InputError {
     #[error("repeated_hour: needs the order of a single file; join the files with cat, and leave out --sort")]
     NeedsFileOrder,
+    #[error(
+        "{name} is not in time order: it has a record of {time}, and results up to {reached} are already out; run it \
+         again with --sort"
+    )]
+    OutOfOrder { name: String, time: Arc<str>, reached: Arc<str> },
+    #[error("{} has fewer records than its checkpoint has sorted; use --forget to start over", .0)]
+    Shortened(String),
     #[error("{}", files::cannot_read(path, error))]
     File { path: PathBuf, error: io::Error },
     #[error("{}; supply its rows with --table {table}=FILE", files::cannot_read(path, error))]
@@ -162,6 +171,11 @@ pub enum HistoryError {
 }
 
 impl InputError {
+    pub(crate) fn out_of_order(name: String, time: i64, reached: i64) -> InputError {
+        let [time, reached] = [time, reached].map(|time| to_text(&Value::Time(time)).into());
+        InputError::OutOfOrder { name, time, reached }
+    }
+
     pub(crate) fn file(path: &Path, error: io::Error) -> InputError {
         InputError::File { path: path.into(), error }
     }

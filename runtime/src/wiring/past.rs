@@ -35,9 +35,6 @@ pub fn wire_past(
             node.op = Op::Emit;
         }
     }
-    for subscription in &mut reading.subscriptions {
-        subscription.disconnect_is_gap = false;
-    }
     let mut wiring = wire(client, secrets, &reading)?;
     Arc::make_mut(&mut wiring.plan).nodes.clone_from(&plan.nodes);
     for end in &mut wiring.sources {

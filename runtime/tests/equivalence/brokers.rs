@@ -26,6 +26,8 @@ pub struct Publication {
     pub partition: usize,
     pub id: usize,
     pub is_retained: bool,
+    /// As with QoS 0. The publisher must leave it out while no session is connected.
+    pub is_best_effort: bool,
     pub payload: String,
 }
 
@@ -51,7 +53,7 @@ impl Log {
         }
         let offset = self.messages.len() as u64;
         self.messages.push(Message {
-            position: Some(MessagePosition::new(record.id as u64, 0)),
+            position: (!record.is_best_effort).then(|| MessagePosition::new(record.id as u64, 0)),
             is_snapshot: self.is_session && record.is_retained,
             place: (!self.is_session).then_some(RecordPlace { partition: self.partition as u32, offset }),
             ..Message::new(topic_name(record.topic).into(), record.payload.clone().into())

@@ -5,7 +5,7 @@ use crate::case::features::Property;
 use crate::case::input::RecordKind;
 use crate::case::program::Environment;
 use crate::case::{Case, Connector};
-use crate::outcome::{compare, device_results, field};
+use crate::outcome::{compare, device_results, field, of_stages};
 use crate::simulation::ORIGIN_MS;
 use crate::{clock_faults, history, reference, simulation};
 use rarog_lang::compile::{CompileOptions, compile};
@@ -92,13 +92,15 @@ pub fn run_and_compare(case: &Case) -> Result<(), String> {
         return history::check(case, &plan);
     }
     let actual = simulation::run(case, &plan)?;
-    if case.order_exception().is_some() {
-        return account_for_events(case, &actual);
-    }
     if case.fleet.is_some() {
         return compare_fleet(case, &plan, actual);
     }
-    let expected = reference::run(case, &plan)?;
+    let mut results = [reference::run(case, &plan)?, actual];
+    if case.exception().is_some() {
+        account_for_events(case, &results[1])?;
+        let exact_stages = case.exact_part().map_or(0, |part| part.stages.len());
+        results = results.map(|lines| of_stages(&lines, exact_stages));
+    }
     // Timers follow the wall clock, for as long as the run lasts.
     let comparable = |lines: Vec<String>| -> Vec<String> {
         lines
@@ -108,10 +110,14 @@ pub fn run_and_compare(case: &Case) -> Result<(), String> {
             })
             .collect()
     };
-    compare("results differ from the reference", &comparable(expected), &comparable(actual))
+    let [expected, actual] = results.map(comparable);
+    compare("results differ from the reference", &expected, &actual)
 }
 
 fn compare_fleet(case: &Case, plan: &Arc<Plan>, actual: Vec<String>) -> Result<(), String> {
+    if case.order_exception().is_some() {
+        return account_for_events(case, &actual);
+    }
     if case.clock_fault().is_some() {
         account_for_events(case, &actual)?;
     }
@@ -130,6 +136,7 @@ pub fn account_for_events(case: &Case, lines: &[String]) -> Result<(), String> {
     let results = |stream: String| starting(format!("{{\"event_type\":\"{stream}\""));
     let expected = case.records.iter().filter_map(|record| match record.kind {
         RecordKind::Invalid => Some(format!(r#"dead letter of input: bad_field, "id":{}"#, record.id)),
+        RecordKind::Unread => None,
         _ => (!case.topics[record.topic].is_table).then(|| format!("id {}", record.id)),
     });
     let seen = (0..case.topics.len()).flat_map(|topic| results(format!("Seen{topic}")));

@@ -259,6 +259,10 @@ impl Partitions for Connection {
         positions
     }
 
+    fn confirmed(&self) -> Option<Instant> {
+        (self.state() == ConnectionState::Connected).then(|| self.clock.now())
+    }
+
     fn has_advanced(&self) -> bool {
         false
     }

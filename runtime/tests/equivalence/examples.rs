@@ -1,9 +1,11 @@
 //! Events, files and summaries for hand-written examples. Times are seconds from the origin.
 
+use crate::case::Case;
 use crate::check::{folder, plan_of};
 use crate::outcome::{field, shifted};
 use crate::reference;
 use crate::simulation::ORIGIN_MS;
+use rarog_testkit::checkout;
 use serde_json::{Value, json};
 use std::fs;
 
@@ -22,6 +24,12 @@ pub fn shelving(seconds: i64, key: &str, duration: &str) -> Value {
     command["command"] = "shelve".into();
     command["duration"] = duration.into();
     command
+}
+
+/// Loads a case that has once failed, from the folder `cases`.
+pub fn stored_case(name: &str) -> Case {
+    let path = checkout().join(format!("runtime/tests/equivalence/cases/{name}.json"));
+    serde_json::from_str(&fs::read_to_string(path).unwrap()).unwrap()
 }
 
 /// Returns the declaration of a connector for the file of the same name.

@@ -1,6 +1,6 @@
 //! Examples of where a history meets live input: its end, the overlap, and a gap.
 
-use crate::case::{Case, Connector};
+use crate::case::Connector;
 use crate::examples::{READING, event, file_connector, reading, shelving, summary, write_file};
 use crate::scenario::Scenario;
 use serde_json::{Value, json};
@@ -81,7 +81,7 @@ fn lagging_key_continues_from_its_own_time_after_raise_at_end() {
 /// The chunk that ends the history also has the live record that clears the alarm.
 #[test]
 fn raise_at_end_of_history_precedes_live_results_of_its_key() {
-    assert_eq!(crate::check::check(&Case::generate_fleet_with_history(640_112_253)), Ok(()));
+    assert_eq!(crate::check::check(&crate::examples::stored_case("raise-at-end-of-history")), Ok(()));
 }
 
 #[test]
@@ -198,4 +198,14 @@ fn events_that_archive_lacks_are_processed_or_reported() {
         let dead_letters = results.iter().filter(|result| result.starts_with("dead letter")).count();
         assert!(is_processed || dead_letters == 2 || run.has_warned(), "{results:?}");
     });
+}
+
+#[test]
+fn overlap_with_the_history_teaches_no_tolerance() {
+    assert_eq!(crate::check::check(&crate::examples::stored_case("overlap-is-no-disorder")), Ok(()));
+}
+
+#[test]
+fn historical_command_precedes_the_raise_at_the_end() {
+    assert_eq!(crate::check::check(&crate::examples::stored_case("command-at-end-of-history")), Ok(()));
 }

@@ -22,8 +22,8 @@ stream Restarts = Restart .select(k, duration: 1ns, command: "shelve")"#;
 #[derive(Default)]
 pub struct Prediction {
     pub lines: Vec<String>,
-    /// When an alarm changes whose raise no sink has got. Its readers see the change, but the results at that time may be muted.
-    unannounced: Vec<i64>,
+    /// Results of an alarm's readers at the time of a muted change. They are muted too if that change has caused them.
+    undecided: Vec<String>,
 }
 
 impl Prediction {
@@ -38,10 +38,13 @@ impl Prediction {
     }
 
     pub fn compare(self, actual: &[String]) -> Result<(), String> {
-        let actual = shifted(actual, 0);
-        let may_be_muted = |line: &str| field(line, "timestamp").is_some_and(|time| self.unannounced.contains(&time));
-        let mut expected = shifted(&self.lines, 0);
-        expected.retain(|line| !may_be_muted(line) || actual.contains(line));
+        let mut actual = shifted(actual, 0);
+        for line in shifted(&self.undecided, 0) {
+            if let Some(index) = actual.iter().position(|actual| *actual == line) {
+                actual.remove(index);
+            }
+        }
+        let expected = shifted(&self.lines, 0);
         compare("results after a history differ from the model", &expected, &actual)
     }
 }
@@ -62,12 +65,28 @@ impl<'c> Model<'c> {
     }
 
     fn predict(&self, prediction: &mut Prediction) -> Result<(), String> {
-        let lines = match self.case.stages.iter().position(|stage| stage.feature.is_alarm()) {
-            Some(alarm) => self.run_with_raises(alarm, &mut prediction.unannounced)?,
+        let alarm = self.case.stages.iter().position(|stage| stage.feature.is_alarm());
+        let mut unannounced = Vec::new();
+        let lines = match alarm {
+            Some(alarm) => self.run_with_raises(alarm, &mut unannounced)?,
             None => self.run(&self.program, reference::payloads(&self.records))?,
         };
-        let is_sent = |line: &String| !is_echo(line) && field(line, "tick").is_none() && !self.is_muted(line);
-        prediction.lines.extend(lines.into_iter().filter(is_sent));
+        let alarm = alarm.map(|stage| format!("S{stage}"));
+        for line in lines {
+            if is_echo(&line) || field(&line, "tick").is_some() || self.is_muted(&line) {
+                continue;
+            }
+            let mut simultaneous = unannounced.iter().filter(|change| time_of(change) == time_of(&line));
+            if stream_of(&line) == alarm.as_deref() {
+                if !simultaneous.any(|change| change_of(change) == change_of(&line)) {
+                    prediction.lines.push(line);
+                }
+            } else if simultaneous.next().is_some() && stream_of(&line) > alarm.as_deref() {
+                prediction.undecided.push(line);
+            } else {
+                prediction.lines.push(line);
+            }
+        }
         for stage in (0..self.case.stages.len()).filter(|stage| self.case.stages[*stage].feature.emits_changes()) {
             prediction.lines.extend(self.current_rows(stage)?);
         }
@@ -117,23 +136,23 @@ impl<'c> Model<'c> {
         }
     }
 
-    fn run_with_raises(&self, stage: usize, unannounced: &mut Vec<i64>) -> Result<Vec<String>, String> {
+    fn run_with_raises(&self, stage: usize, unannounced: &mut Vec<String>) -> Result<Vec<String>, String> {
         let end = self.end_of_stage(stage);
         let definition = self.definition(stage);
         let (alarm, rest) = split_after_alarm(definition);
         let mut changes: BTreeMap<i64, Vec<String>> = BTreeMap::new();
-        for line in shifted(&self.probe(&format!("{alarm} .emit(k, alarm)"))?, 0) {
+        for line in self.probe(&format!("{alarm} .emit(k, alarm)"))? {
             let key = if self.case.stages[stage].is_keyed { field(&line, "k").unwrap_or(0) } else { 0 };
             changes.entry(key).or_default().push(line);
         }
         let mut input = reference::payloads(&self.records);
         let position = self.records.iter().take_while(|record| record.timestamp() <= end).count();
         for (key, changes) in changes {
-            let (past, later) = changes.split_at(changes.partition_point(|line| field(line, "timestamp") <= Some(end)));
+            let (past, later) = changes.split_at(changes.partition_point(|line| time_of(line) <= Some(wall_at(end))));
             match AlarmState::after(past) {
                 AlarmState::Inactive => {}
                 AlarmState::Active => input.insert(position, reference::event("Restart", key, wall_at(end) + 1)),
-                AlarmState::Shelved => unannounced.extend(unannounced_times(later)),
+                AlarmState::Shelved => unannounced.extend(unannounced_changes(later).cloned()),
             }
         }
         self.run(&self.program.replace(definition, &restartable(alarm, rest, end)), input)
@@ -215,13 +234,12 @@ impl AlarmState {
     }
 }
 
-/// Returns when a shelved alarm is acknowledged or clears, before it is raised again.
-fn unannounced_times(changes: &[String]) -> Vec<i64> {
-    let mut times = Vec::new();
-    for change in changes.iter().take_while(|change| !change.contains("raised")) {
-        if !change.contains("shelved") {
-            times.extend(field(change, "timestamp"));
-        }
-    }
-    times
+/// Returns the changes of a shelved alarm before it is raised again. They are muted, because no sink has got its raise.
+fn unannounced_changes(changes: &[String]) -> impl Iterator<Item = &String> {
+    changes.iter().take_while(|change| !change.contains("raised")).filter(|change| !change.contains("shelved"))
+}
+
+/// Returns the key of an alarm's result, and what has happened to it.
+fn change_of(line: &str) -> (Option<i64>, Option<&str>) {
+    (field(line, "k"), line.split_once(r#""alarm":""#).and_then(|(_, rest)| rest.split('"').next()))
 }

@@ -1,6 +1,6 @@
 //! Examples of per-key clocks, commands and output ids.
 
-use crate::case::{Case, Connector};
+use crate::case::Connector;
 use crate::check::check_with;
 use crate::clock_faults::check_replayed_and_live;
 use crate::examples::{READING, event, file_connector, reading, replay, shelving, summary, write_file};
@@ -351,13 +351,13 @@ fn fleet_is_not_held_back_by_source_that_was_silent_across_restart() {
 
 #[test]
 fn fleet_reader_keeps_new_id_of_window_that_fires_again() {
-    assert_eq!(check_with(&Case::generate_fleet_with_clock_fault(263_002_162), check_replayed_and_live), Ok(()));
+    assert_eq!(check_with(&crate::examples::stored_case("window-fires-again"), check_replayed_and_live), Ok(()));
 }
 
 /// A key whose clock is five minutes ahead sends a live record a second after its backlog was read.
 #[test]
 fn fleet_record_after_backlog_is_no_leap() {
-    assert_eq!(check_with(&Case::generate_fleet_with_clock_fault(17_508_206), check_replayed_and_live), Ok(()));
+    assert_eq!(check_with(&crate::examples::stored_case("record-after-backlog"), check_replayed_and_live), Ok(()));
 }
 
 #[test]

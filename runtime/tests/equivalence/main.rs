@@ -13,6 +13,7 @@ mod history_ends;
 mod history_model;
 mod key_clocks;
 mod operators;
+mod outages;
 mod outcome;
 mod placement;
 mod properties;
@@ -38,32 +39,37 @@ const DEFAULT_CASES: u64 = 300;
 
 #[test]
 fn equivalence_of_all_ways_to_run() {
-    compare_cases(DEFAULT_CASES, Case::generate);
+    compare_cases(DEFAULT_CASES, 50, Case::generate);
 }
 
 #[test]
 fn equivalence_of_partitioned_input() {
-    compare_cases(150, Case::generate_partitioned);
+    compare_cases(150, 75, Case::generate_partitioned);
+}
+
+#[test]
+fn equivalence_of_jittered_and_sorted_input() {
+    compare_cases(200, 80, Case::generate_jittered);
 }
 
 #[test]
 fn equivalence_of_history_and_live_input() {
-    compare_cases(DEFAULT_CASES, Case::generate_with_history);
+    compare_cases(DEFAULT_CASES, 60, Case::generate_with_history);
 }
 
 #[test]
 fn equivalence_of_fleets_however_they_run() {
-    compare_cases(120, Case::generate_fleet);
+    compare_cases(120, 55, Case::generate_fleet);
 }
 
 #[test]
 fn equivalence_of_fleets_with_commands() {
-    compare_cases(80, Case::generate_fleet_with_commands);
+    compare_cases(80, 30, Case::generate_fleet_with_commands);
 }
 
 #[test]
 fn equivalence_of_fleets_with_histories() {
-    compare_cases(130, Case::generate_fleet_with_history);
+    compare_cases(130, 95, Case::generate_fleet_with_history);
 }
 
 #[test]

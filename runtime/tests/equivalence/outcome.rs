@@ -89,6 +89,15 @@ pub fn device_results(mut lines: Vec<String>) -> Vec<String> {
     lines
 }
 
+/// Returns the results and dead letters of the first `count` stages.
+pub fn of_stages(lines: &[String], count: usize) -> Vec<String> {
+    let stage = |line: &str| {
+        let stream = stream_of(line).or_else(|| line.strip_prefix("dead letter of ")?.split(':').next())?;
+        stream.strip_prefix('S')?.trim_end_matches(char::is_alphabetic).parse::<usize>().ok()
+    };
+    lines.iter().filter(|line| stage(line).is_some_and(|stage| stage < count)).cloned().collect()
+}
+
 pub fn of_key(lines: &[String], key: i64) -> Vec<String> {
     lines.iter().filter(|line| field(line, "k") == Some(key)).cloned().collect()
 }

@@ -80,7 +80,7 @@ impl Failure {
             attempt(&|case| case.out_of_order = 0);
             attempt(&|case| case.idle = None);
         }
-        attempt(&|case| case.table_options = "");
+        attempt(&|case| case.table_options.clear());
         attempt(&|case| case.burst = 0);
     }
 
@@ -107,6 +107,10 @@ impl Failure {
                 step => text += &format!("{now:>6} ms  {step:?}\n"),
             }
         }
-        text + &self.message
+        format!(
+            "{text}{}\nTo keep it, save this line in cases/:\n{}",
+            self.message,
+            serde_json::to_string(case).unwrap()
+        )
     }
 }

@@ -32,8 +32,12 @@ pub fn run(case: &Case, plan: &Arc<Plan>) -> Result<Vec<String>, String> {
     let mut input = ReferenceInput::new(plan);
     let mut now = case.start;
     input.push(Some(now), &[]);
+    let mut merged = case.merged();
+    if case.is_jittered {
+        merged.sort_by_key(|record| record.time);
+    }
     // The wall clock matters only to timers and to future-dated rows.
-    for records in case.merged().split_inclusive(|record| record.kind == RecordKind::FutureRow) {
+    for records in merged.split_inclusive(|record| record.kind == RecordKind::FutureRow) {
         now = records.iter().filter_map(|record| record.usable_time()).fold(now, i64::max);
         input.push(Some(now), &payloads(records));
     }

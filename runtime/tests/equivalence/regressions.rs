@@ -379,3 +379,13 @@ fn end_of_input_has_clock_from_before_scaling_down() {
         assert_eq!(check(&Case { seed, ..case.clone() }), Ok(()));
     }
 }
+
+#[test]
+fn unread_record_teaches_a_tolerance_on_several_workers() {
+    crate::examples::stored_case("unread-straggler").assert_equivalent();
+}
+
+#[test]
+fn one_partition_learns_its_tolerance_at_the_straggler() {
+    crate::examples::stored_case("first-straggler-of-a-partition").assert_equivalent();
+}

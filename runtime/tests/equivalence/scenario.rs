@@ -65,6 +65,10 @@ impl Scenario {
         self.take(Step::Shutdown(Shutdown::Stop));
     }
 
+    pub fn crash(&mut self) {
+        self.take(Step::Shutdown(Shutdown::Crash));
+    }
+
     pub fn disconnect(&mut self) {
         self.take(Step::Network(Some(NetworkFault::CommonOutage)));
     }
@@ -91,8 +95,18 @@ impl Scenario {
     }
 
     pub fn publish(&mut self, topic: usize, payload: Value) {
+        self.send(topic, &payload, false);
+    }
+
+    /// Publishes with QoS 0.
+    pub fn publish_best_effort(&mut self, topic: usize, payload: Value) {
+        self.send(topic, &payload, true);
+    }
+
+    fn send(&mut self, topic: usize, payload: &Value, is_best_effort: bool) {
+        let payload = payload.to_string();
         let publication =
-            Publication { topic, partition: 0, id: self.published, is_retained: false, payload: payload.to_string() };
+            Publication { topic, partition: 0, id: self.published, is_retained: false, is_best_effort, payload };
         self.published += 1;
         self.simulation.publish([publication]).unwrap();
         self.simulation.settle().unwrap();

@@ -127,6 +127,7 @@ impl Simulation {
                     partition: record.partition,
                     id: record.id,
                     is_retained: record.kind == RecordKind::InitialRow,
+                    is_best_effort: false,
                     payload: record.payload(origin),
                 }))?;
             }

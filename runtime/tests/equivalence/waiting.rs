@@ -1,6 +1,7 @@
 //! Deadlines and idle timeouts across downtimes and outages, on the virtual clock.
 
 use crate::case::Connector;
+use crate::examples::event;
 use crate::scenario::{Scenario, TOPICS};
 use crate::simulation::ORIGIN_MS;
 use serde_json::{Value, json};
@@ -73,21 +74,20 @@ fn outage_longer_than_idle_causes_no_late_events() {
         }
         run.wait(3_000);
         run.reconnect();
+        run.wait(3_100);
         assert_eq!(run.results("n"), json!(vec![TOPICS; WINDOWS]));
     });
 }
 
 #[test]
-fn lost_connection_is_a_gap_if_the_source_says_so() {
+fn lost_connection_raises_only_the_dead() {
     let raised = |run: &Scenario| {
         let mut keys: Vec<String> = serde_json::from_value(run.results("k")).unwrap();
         keys.sort();
         keys
     };
-    for (mode, after_outage, at_end) in
-        [("wait", &["dead", "healthy"][..], &["dead", "healthy"][..]), ("gap", &[], &["dead"])]
-    {
-        for (watermark, workers) in [("", 1), (", per: k", 1), ("", 2), (", per: k", 2)] {
+    for (mode, watermark) in [("wait", ""), ("gap", ""), ("gap", ", per: k")] {
+        for workers in [1, 2] {
             let streams = format!(
                 r#"stream S = E .from(broker, topic: "t0", on_disconnect: "{mode}") .watermark(idle: 1s{watermark})
     .partition_by(k) .alarm(silent: 2s) .where(alarm == "raised") .emit(k)"#
@@ -100,10 +100,12 @@ fn lost_connection_is_a_gap_if_the_source_says_so() {
                 run.wait(5_000);
                 run.reconnect();
                 run.wait(1_000);
-                assert_eq!(raised(run), after_outage);
-                run.publish(0, json!({"k": "healthy"}));
-                run.wait(1_500);
-                assert_eq!(raised(run), at_end);
+                assert!(raised(run).is_empty());
+                for _ in 0..7 {
+                    run.publish(0, json!({"k": "healthy"}));
+                    run.wait(1_000);
+                }
+                assert_eq!(raised(run), ["dead"]);
             });
         }
     }
@@ -128,6 +130,30 @@ stream S = In where v == 1 as a -> not In where v == 0 .within(5s) .partition_by
             run.publish(0, json!({"k": "closed", "v": 0, "ts": ORIGIN_MS + 2_000}));
             run.skip_to(60);
             assert_eq!(run.results("k"), json!(["open"]));
+        });
+    }
+}
+
+#[test]
+fn payment_does_not_overtake_its_order_in_another_topic() {
+    let streams = r#"stream Orders = Order .from(broker, topic: "t0")
+stream Payments = Payment .from(broker, topic: "t1")
+stream S = Orders as o -> Payments where k == o.k .within(10s) .emit(k: o.k)"#;
+    for connector in [Connector::Mqtt, Connector::Kafka, Connector::JetStream] {
+        Scenario::check_timed(connector, streams, 1, |run| {
+            run.start();
+            run.skip_to(30);
+            run.publish(0, event("Order", 5, "shows disorder", 0));
+            run.publish(0, event("Order", 1, "shows disorder", 0));
+            run.stop();
+            for (topic, event_type, second, key) in
+                [(0, "Order", 24, "a"), (0, "Order", 20, "b"), (1, "Payment", 21, "b"), (1, "Payment", 25, "a")]
+            {
+                run.publish(topic, event(event_type, second, key, 0));
+            }
+            run.start();
+            run.skip_to(90);
+            assert_eq!(run.results("k"), json!(["b", "a"]));
         });
     }
 }

@@ -64,6 +64,7 @@ fn stream_clock(plan: &Plan, stream: u32, watermark: Option<i64>, sources: &[Clo
         silent_ms: held.map_or(0, |held| millis(held.silent)),
         disconnected: held.is_some_and(|held| held.state.is_disconnected()),
         backlog: held.is_some_and(|held| held.state == UnitState::Backlog),
+        tolerance_ms: None,
     }
 }
 

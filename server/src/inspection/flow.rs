@@ -13,6 +13,7 @@ use rarog_dataflow::table::QueryResult;
 use rarog_model::redaction::without_url_secrets;
 use rarog_runtime::pipeline::LivePipeline;
 use rarog_runtime::run::status::EndpointStatus;
+use std::collections::BTreeMap;
 use std::sync::LazyLock;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
@@ -72,8 +73,14 @@ pub fn read(live: &LivePipeline, counts: fn(&Gauges) -> Vec<OperatorCounts>) -> 
 fn stream_clocks(live: &LivePipeline) -> Vec<StreamClock> {
     let watermark = |node| live.gauges().watermark(node);
     let mut clocks = event_time::stream_clocks(live.plan(), watermark, &live.intake().clock_statuses(), unix_ns());
-    if live.is_backpressured() {
-        for clock in &mut clocks {
+    let mut tolerances = BTreeMap::new();
+    for (id, node) in (0..).zip(&live.plan().nodes) {
+        let known = tolerances.entry(&*live.plan().streams[node.stream as usize].name).or_insert(0);
+        *known = live.gauges().tolerance(id).unsigned_abs().div_ceil(1_000_000).max(*known);
+    }
+    for clock in &mut clocks {
+        clock.tolerance_ms = tolerances.get(&*clock.stream).copied().filter(|tolerance| *tolerance > 0);
+        if live.is_backpressured() {
             clock.quiet_ms = None;
         }
     }
@@ -115,13 +122,15 @@ pub fn load(live: &LivePipeline, epoch: u64) -> PipelineLoad {
         operators.iter().map(operator).filter_map(size).reduce(u64::saturating_add)
     };
     let unix_ms = |time: SystemTime| time.duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as u64;
-    let (lag_ms, quiet_ms) = event_time::lag(&stream_clocks(live));
+    let clocks = stream_clocks(live);
+    let (lag_ms, quiet_ms) = event_time::lag(&clocks);
     PipelineLoad {
         at_ms: BEGAN.elapsed().as_millis() as u64 + 1,
         epoch,
         busy_us: operators.iter().map(|of| of.busy_ns).sum::<u64>() / 1000,
         lag_ms,
         quiet_ms,
+        tolerance_ms: clocks.iter().filter_map(|clock| clock.tolerance_ms).max(),
         state_bytes: total(|of| of.state_bytes),
         resident_bytes: total(|of| of.resident_bytes),
         spilled_bytes: total(|of| of.spilled_bytes),

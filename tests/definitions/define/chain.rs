@@ -26,6 +26,8 @@ pub struct Chain<'p> {
     is_firing: bool,
     /// The watermark up to which it has fired.
     pub fired_up_to: i128,
+    /// Whether a record has arrived behind the watermark.
+    pub has_stragglers: bool,
 }
 
 enum Front<'p> {
@@ -84,7 +86,16 @@ impl<'p> Chain<'p> {
         let outputs = Vec::new();
         let late = Vec::new();
         let stages = stages(stream, reads_sessions, is_delayed);
-        Chain { front, stages, outputs, late, before: super::BEFORE, is_firing: false, fired_up_to: super::BEFORE }
+        Chain {
+            front,
+            stages,
+            outputs,
+            late,
+            before: super::BEFORE,
+            is_firing: false,
+            fired_up_to: super::BEFORE,
+            has_stragglers: false,
+        }
     }
 
     /// Returns whether the work limit was exceeded, in which case the results are incomplete.
@@ -114,6 +125,7 @@ impl<'p> Chain<'p> {
 
     /// Feeds a record to the source stage. Returns it if it passes straight through.
     fn enter(&mut self, from: &str, record: Rec, w: i128) -> Option<Rec> {
+        self.has_stragglers |= i128::from(record.time) < w;
         match &mut self.front {
             Front::Pass => Some(record),
             Front::Merge(inputs) => {

@@ -15,6 +15,7 @@ pub mod key;
 mod remember;
 pub mod sequence;
 mod steps;
+mod tolerance;
 pub mod window;
 
 use crate::definitions::events::Event;
@@ -24,6 +25,8 @@ use crate::definitions::value::V;
 use chain::Chain;
 use rarog_lang::input_end::InputEnd;
 use std::collections::{BTreeMap, VecDeque};
+pub use tolerance::is_explicit;
+use tolerance::{ShownDisorder, has_tolerance};
 
 /// A watermark before the first record.
 pub const BEFORE: i128 = i128::MIN / 4;
@@ -37,6 +40,9 @@ pub struct Outcome {
     pub outputs: Vec<Output>,
     /// Late records that no stream reads.
     pub late: usize,
+    /// Whether a sequence or join without `out_of_order` has met disorder. The model lacks its rules for keys, which are
+    /// tested by their [properties](crate::definitions::disorder).
+    pub depends_on_keys: bool,
 }
 
 /// A record on its way to the streams that read a type.
@@ -65,15 +71,17 @@ struct Run<'p> {
     outcome: Outcome,
     /// Clock of the source: the largest time so far.
     clock: i128,
+    shown: ShownDisorder,
 }
 
 /// Runs a program. Returns `None` if it exceeds the work limit.
 pub fn run(program: &Program, events: &[Event], end: InputEnd) -> Option<Outcome> {
     let chain = |stream| Chain::new(stream, reads_sessions(program, stream), is_delayed(program, stream));
     let chains = program.streams.iter().map(chain).collect();
-    let mut run = Run { program, chains, outcome: Outcome::default(), clock: BEFORE };
+    let mut run = Run { program, chains, outcome: Outcome::default(), clock: BEFORE, shown: ShownDisorder::default() };
     for event in events {
         run.direct(&event.of, declared(program, event));
+        run.shown.add(run.clock, event.time.into());
         run.clock = run.clock.max(event.time.into());
         run.fire();
         if run.chains.iter().any(Chain::is_over_budget) {
@@ -87,6 +95,10 @@ pub fn run(program: &Program, events: &[Event], end: InputEnd) -> Option<Outcome
     }
     run.clock = END;
     run.fire();
+    let meets_disorder = |(stream, chain): (&Stream, &Chain)| {
+        stream.is_keyed_by_time() && !is_explicit(program, stream) && (chain.has_stragglers || !run.shown.is_empty())
+    };
+    run.outcome.depends_on_keys = program.streams.iter().zip(&run.chains).any(meets_disorder);
     (!run.chains.iter().any(Chain::is_over_budget)).then_some(run.outcome)
 }
 
@@ -126,7 +138,7 @@ fn declared(program: &Program, event: &Event) -> Rec {
 }
 
 impl Run<'_> {
-    /// A stream's watermark for a clock of the source.
+    /// A stream's watermark for a clock of the source, without its tolerance.
     fn watermark(&self, stream: &Stream, clock: i128) -> i128 {
         let of = |name: &str| match self.program.streams.iter().find(|other| other.name == name) {
             Some(producer) => self.watermark(producer, clock),
@@ -182,7 +194,10 @@ impl Run<'_> {
             sent.sort_by_key(|sent| sent.record.time);
             let taken = self.chains[index].take_all(sent.into_iter().map(|sent| (sent.from, sent.record)), true);
             let mut results = self.collect(index, taken);
-            let w = self.watermark(stream, self.clock);
+            let mut w = self.watermark(stream, self.clock);
+            if has_tolerance(self.program, stream) {
+                w = (w - self.shown.tolerance(w)).max(self.chains[index].fired_up_to);
+            }
             let of_time = self.chains[index].fire(w);
             results.extend(self.collect(index, of_time));
             // Sort by result time: a count window's result may have a later time than results completed after it.

@@ -17,7 +17,7 @@ mod windows;
 use crate::definitions::case::Case;
 use crate::definitions::decided::is_deterministic;
 use crate::definitions::engine::{Setting, has_error};
-use crate::definitions::program::{FieldType, Program, Source, Stream};
+use crate::definitions::program::{FieldType, Op, Program, Source, Stream};
 use crate::definitions::text::vpl;
 use pace::Pace;
 use rarog_lang::input_end::InputEnd;
@@ -80,8 +80,20 @@ pub struct ProgramGenerator<'r> {
 const TYPES: [&str; 4] = ["A", "B", "C", "D"];
 const FIELDS: [&str; 4] = ["k", "v", "n", "s"];
 
-/// Generates the case for a seed.
+/// Generates the case for a seed. Where the model would need the rules for keys, sequences and joins get the strict rule.
 pub fn case(area: Area, seed: u64) -> Case {
+    let mut case = any_case(area, seed);
+    if case.depends_on_keys() {
+        for stream in case.program.streams.iter_mut().filter(|stream| stream.is_keyed_by_time()) {
+            if !stream.ops.iter().any(|op| matches!(op, Op::OutOfOrder(_))) {
+                stream.ops.insert(0, Op::OutOfOrder(0));
+            }
+        }
+    }
+    case
+}
+
+pub fn any_case(area: Area, seed: u64) -> Case {
     let mut random = Random::scrambled(seed);
     loop {
         let pace = Pace::pick(area, &mut random);

@@ -9,6 +9,8 @@ pub mod tables;
 
 use crate::definitions::compare::ExpectedOutputs;
 use crate::definitions::define;
+use crate::definitions::events::Event;
+use crate::definitions::program::{Op, Program, Source, Stream};
 use crate::definitions::record::Output;
 use rarog_lang::input_end::InputEnd;
 use rarog_lang::parser::parse;
@@ -51,11 +53,14 @@ fn check(folder: &Path) -> Option<Result<(), String>> {
     let program = programs::from_ast(&tree)?;
     let events = match (read("input.evt"), read("input.jsonl")) {
         (Some(lines), _) => input::evt(&lines)?,
-        (None, Some(lines)) => input::jsonl(&lines)?,
+        (None, Some(lines)) => as_read(&program, input::jsonl(&lines)?),
         (None, None) => return None,
     };
     let flushes = read("options.txt").is_some_and(|options| options.contains("--end flush"));
     let outcome = define::run(&program, &events, if flushes { InputEnd::Flush } else { InputEnd::Close })?;
+    if outcome.depends_on_keys {
+        return None;
+    }
     let lines: String = outcome.outputs.iter().map(Output::line).collect();
     let late = read("expected_dead.jsonl").map_or(Some(0), |dead| input::late(&dead))?;
     let agreed = || {
@@ -63,4 +68,15 @@ fn check(folder: &Path) -> Option<Result<(), String>> {
         if outcome.late == late { Ok(()) } else { Err(format!("{} late records instead of {late}", outcome.late)) }
     };
     Some(agreed())
+}
+
+/// A file is read in time order, unless the program has no state or deals with disorder itself.
+fn as_read(program: &Program, mut events: Vec<Event>) -> Vec<Event> {
+    let is_stateless = |op: &Op| matches!(op, Op::Where(..) | Op::Select(_) | Op::Emit(..) | Op::Process(_));
+    let has_state = |stream: &Stream| stream.is_keyed_by_time() || !stream.ops.iter().all(is_stateless);
+    let is_aware = |stream: &Stream| matches!(stream.source, Source::Late(_)) || define::is_explicit(program, stream);
+    if program.streams.iter().any(has_state) && !program.streams.iter().any(is_aware) {
+        events.sort_by_key(|event| event.time);
+    }
+    events
 }

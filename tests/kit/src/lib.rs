@@ -22,6 +22,7 @@ pub mod redis;
 pub mod relay;
 pub mod scratch;
 pub mod silent_port;
+pub mod stored;
 pub mod tools;
 pub mod wait;
 

@@ -11,7 +11,7 @@ use std::net::TcpStream;
 
 const KEY: &str = "secret";
 const X: &str = "stream X = A.from(b, topic: \"a\").emit(v)\n";
-const Y: &str = r#"stream Y = B.from(b, topic: "b").watermark(idle: 1h).window(10s).aggregate(n: count()).emit(n).to(b, topic: "out")"#;
+const Y: &str = r#"stream Y = B.from(b, topic: "b").watermark(out_of_order: 0s, idle: 1h).window(10s).aggregate(n: count()).emit(n).to(b, topic: "out")"#;
 const ORIGIN_MS: u64 = 1_700_000_000_000;
 
 struct RecordingFixture {

@@ -33,7 +33,9 @@ impl Outputs {
     pub fn distinct_rows<const N: usize>(&self, fields: [&str; N], keep: impl Fn(&Value) -> bool) -> Vec<[u64; N]> {
         let mut ids = HashSet::new();
         let mut seen = self.0.seen();
-        seen.retain(|output| ids.insert((output.id.clone().expect("it has an id"), output.json()["revision"].as_u64())));
+        seen.retain(|output| {
+            ids.insert((output.id.clone().expect("it has an id"), output.json()["revision"].as_u64()))
+        });
         rows(&seen, fields, keep)
     }
 

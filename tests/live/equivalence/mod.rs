@@ -33,7 +33,7 @@ fn draw(seed: u64) -> Option<Case> {
     }
     // The test can tell that a row was read only if it changes the table.
     if case.table_options.contains("delete_when") {
-        case.table_options = "";
+        case.table_options.clear();
     }
     let mut latest_row = 0;
     case.records.retain(|record| {

@@ -219,7 +219,7 @@ fn lost_digits_are_counted_in_values_that_are_only_relayed() {
 #[test]
 fn late_typed_records_are_complete() {
     let directory = Directory::new();
-    let window = ".window(1s).aggregate(n: count()).emit(n)";
+    let window = ".watermark(out_of_order: 0s).window(1s).aggregate(n: count()).emit(n)";
     directory.write("in.csv", "ts,note\n1772438405000,a\n1772438400000,\"b,c\"\n");
     directory.run(&format!("stream S = E{window}"), "--input DIR/in.csv");
     assert!(directory.read("dead.jsonl").contains("b,c"), "{}", directory.read("dead.jsonl"));

@@ -2,6 +2,7 @@
 
 #[cfg(feature = "kafka")]
 mod backlogs;
+mod frozen;
 #[cfg(feature = "kafka")]
 mod history;
 #[cfg(feature = "kafka")]

@@ -221,4 +221,7 @@ pub struct StreamClock {
     /// Set if the watermark lags only because no record has arrived for this long.
     #[serde(default)]
     pub quiet_ms: Option<u64>,
+    /// For how long the watermark waits, because its sources have been out of order.
+    #[serde(default)]
+    pub tolerance_ms: Option<u64>,
 }

@@ -83,6 +83,9 @@ pub struct Activity {
     /// Set if the watermarks lag only because no input has arrived for this long.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub quiet_ms: Option<u64>,
+    /// For how long watermarks wait at most, because their sources have been out of order.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub tolerance_ms: Option<u64>,
 }
 
 impl Activity {
@@ -97,6 +100,7 @@ impl AddAssign for Activity {
         self.events_in_per_second += more.events_in_per_second;
         self.events_out_per_second += more.events_out_per_second;
         self.cpu += more.cpu;
+        self.tolerance_ms = self.tolerance_ms.max(more.tolerance_ms);
         (self.lag_ms, self.quiet_ms) = match self.busy_lag_ms().max(more.busy_lag_ms()) {
             Some(lag_ms) => (Some(lag_ms), None),
             None => (self.lag_ms.max(more.lag_ms), self.quiet_ms.into_iter().chain(more.quiet_ms).min()),

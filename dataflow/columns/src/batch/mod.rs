@@ -10,8 +10,10 @@
 mod causes;
 mod clocks;
 pub mod commands;
+pub mod disorder;
 pub mod history;
 mod origin;
+pub mod outage;
 pub mod result_rank;
 pub mod rows;
 pub mod slice;
@@ -20,7 +22,9 @@ pub mod whole;
 
 use crate::column::Column;
 use commands::AlarmCommand;
+use disorder::Disorder;
 use history::ChunkHistory;
+use outage::Outage;
 use result_rank::ResultRank;
 use serde::{Deserialize, Serialize};
 use slice::Slice;
@@ -58,6 +62,7 @@ pub struct Chunk {
     /// The running maximum of event times *within this chunk*, for each record whether or not a stream reads it. A
     /// consumer that processes chunks in order computes the clock as `max(clock before this chunk, clocks[i])`.
     pub clocks: RecordClocks,
+    pub disorder: Disorder,
     /// Set if the messages belong to several sources, all of them active. [`Chunk::source`] is then that of the first.
     /// Each has the clock of its own records, unless it [follows](Chunk::follows) the chunk.
     pub mixed: Option<Arc<MixedSources>>,
@@ -90,9 +95,8 @@ pub struct Chunk {
     /// The wall-clock time in ns at which each source's last backlog was read; `i64::MAX` while it is unread (live runs
     /// of plans that detect absences only).
     pub backlog_ends: Option<Arc<Vec<i64>>>,
-    /// The wall-clock time in ns since which each source has been connected; `i64::MAX` while it is not, and `i64::MIN` if
-    /// it loses no input meanwhile (live runs of plans with `on_disconnect: "gap"` only).
-    pub connected_since: Option<Arc<Vec<i64>>>,
+    /// The latest outage of each source that has had one (live runs only).
+    pub outages: Option<Arc<Vec<Outage>>>,
     /// Set if the pipeline has started with `history:`.
     pub history: Option<ChunkHistory>,
     /// Commands for alarms, in a chunk without records.

@@ -54,6 +54,10 @@ impl DecodedChunk {
             let kept: Vec<u32> = (0..rows.len() as u32).filter(is_kept).collect();
             *port = rows.select(&kept);
         }
+        if !records.is_empty() {
+            // They are behind the history, and merged as if at its end.
+            self.chunk.disorder.ignore();
+        }
         self.notes.skipped = records;
     }
 }

@@ -50,6 +50,7 @@ impl RowBuilder<'_> {
     /// Returns `None` unless the time is valid, needs no warning, and is made of strings without escapes.
     pub(super) fn time_of_texts(&mut self, record: ScannedRecord<'_>) -> Option<i64> {
         let expression = self.table(record)?.computed_time.as_ref()?;
+        let times = self.time_reader(record.recipe.input);
         let texts = &self.texts;
         let field = |index: usize| {
             let token = record.tokens[record.recipe.time_arguments[index]? as usize];
@@ -58,14 +59,14 @@ impl RowBuilder<'_> {
         };
         let buffers = &mut self.taken[record.recipe.input? as usize].time_buffers;
         let text = expression.text.as_ref()?.eval(field, buffers)?;
-        self.tables.times(record.recipe.input).text(text).ok().filter(|time| *time >= EARLY_BEFORE_NS)
+        times.text(text).ok().filter(|time| *time >= EARLY_BEFORE_NS)
     }
 
     fn interpreted_time(&self, record: ScannedRecord<'_>) -> Result<Option<i64>, Box<DecodeError>> {
         let Some((table, expression)) = self.table(record).and_then(|of| Some((of, of.computed_time.as_ref()?))) else {
             return Ok(None);
         };
-        let times = self.tables.times(record.recipe.input);
+        let times = self.time_reader(record.recipe.input);
         let texts = || {
             let tokens = record.recipe.time_arguments.iter();
             tokens.map(|token| token.map_or("null".into(), |token| self.texts.json(record.tokens[token as usize])))

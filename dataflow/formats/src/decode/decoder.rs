@@ -34,9 +34,9 @@ use std::sync::Arc;
 
 /// The source of event times for records that have none of their own.
 #[derive(Clone, Copy)]
-struct ChunkTimes<'c> {
-    default_time: DefaultTime,
-    carry: Option<&'c TimeCarry>,
+pub(super) struct ChunkTimes<'c> {
+    pub default_time: DefaultTime,
+    pub carry: Option<&'c TimeCarry>,
 }
 
 /// The input that a translation was made from.
@@ -241,7 +241,7 @@ impl Decoder {
             let (start, end) = refused.span;
             refused.into_dead(seq, &text.as_bytes()[start..end], invalid.get(&start))
         };
-        let times = ChunkTimes { default_time: carry.default_time, carry: Some(carry) };
+        let times = ChunkTimes::of(carry);
         let chunk = match self.objects(chunk, reading, &text, |_| None, times, dead) {
             Ok(decoded) => return decoded,
             Err(chunk) => *chunk,
@@ -356,12 +356,12 @@ impl Decoder {
     fn columns(&self, reading: &FormReading, chunk: Chunk, batch: Arc<ColumnBatch>, carry: &TimeCarry) -> DecodedChunk {
         let PooledScanner { mut scanner, expected } = self.lines.take(self.tables.inputs.len());
         let text = batch.text();
-        let mut builder = RowBuilder::new(&self.tables, text, &expected, carry.default_time, chunk.now);
+        let mut builder = RowBuilder::of_chunk(&self.tables, text, &expected, ChunkTimes::of(carry), &chunk);
         if reading.is_from_source {
             builder.set_reading(reading);
         }
         let refused = batch.append_all(&mut scanner.typed, reading.untyped, |_, _| {}, &mut builder);
-        carry_time(&mut builder, carry);
+        carry_time(&mut builder);
         let seq = chunk.seq;
         let dead = |refused: InvalidRecord| {
             let json = batch.json_line(refused.index);
@@ -382,7 +382,7 @@ impl Decoder {
         batch: i64,
         carry: &TimeCarry,
     ) -> DecodedChunk {
-        let times = ChunkTimes { default_time: carry.default_time, carry: Some(carry) };
+        let times = ChunkTimes::of(carry);
         let common = match &part.syntax {
             TextSyntax::Mixed(sources) if !has_mixed_events(sources) => common_syntax(sources.iter()),
             _ => None,
@@ -500,12 +500,12 @@ impl Decoder {
         append: impl FnOnce(&mut Paths, &mut RowBuilder<'_>) -> Vec<InvalidRecord>,
     ) -> DecodedChunk {
         let PooledScanner { mut scanner, expected } = self.lines.take(self.tables.inputs.len());
-        let mut builder = RowBuilder::new(&self.tables, text, &expected, carry.default_time, chunk.now);
+        let mut builder = RowBuilder::of_chunk(&self.tables, text, &expected, ChunkTimes::of(carry), &chunk);
         if reading.is_from_source || reading.form.format == MessageFormat::Text {
             builder.set_reading(reading);
         }
         let refused = append(&mut scanner.typed, &mut builder);
-        carry_time(&mut builder, carry);
+        carry_time(&mut builder);
         let seq = chunk.seq;
         let dead = |refused: InvalidRecord| {
             let (start, end) = refused.span;
@@ -666,19 +666,19 @@ impl Decoder {
 
     /// Decodes messages that arrived at `chunk.now`, which defaults to the Unix epoch.
     pub fn messages(&self, chunk: Chunk, messages: &[IncomingMessage<'_>]) -> DecodedMessages {
+        let carry = TimeCarry::arrival(chunk.now.unwrap_or_default());
+        self.messages_after(chunk, messages, &carry)
+    }
+
+    /// Decodes messages that follow earlier ones. `carry` has their arrival time.
+    pub fn messages_after(&self, chunk: Chunk, messages: &[IncomingMessage<'_>], carry: &TimeCarry) -> DecodedMessages {
         let seq = chunk.seq;
-        let arrival = DefaultTime::At(chunk.now.unwrap_or_default());
         let dead = |refused: InvalidRecord, part: Option<Vec<u8>>| {
             let raw = part.unwrap_or_else(|| messages[refused.index].payload.to_vec());
             DeadRecord { position: None, ..refused.into_dead(seq, &raw, None) }
         };
         let numbered = messages.iter().enumerate().map(|(index, message)| (index, *message, None));
-        self.split_and_decode(
-            chunk,
-            &numbered.collect::<Vec<_>>(),
-            ChunkTimes { default_time: arrival, carry: None },
-            dead,
-        )
+        self.split_and_decode(chunk, &numbered.collect::<Vec<_>>(), ChunkTimes::of(carry), dead)
     }
 
     /// Decodes lines that each hold one JSON object. Returns the chunk as the error if some lines need splitting first.
@@ -691,10 +691,9 @@ impl Decoder {
         times: ChunkTimes<'_>,
         dead: impl Fn(InvalidRecord) -> DeadRecord,
     ) -> Result<DecodedChunk, Box<Chunk>> {
-        let ChunkTimes { default_time, carry } = times;
         let Some(reading) = reading.as_plain_json() else { return Err(Box::new(chunk)) };
         let PooledScanner { mut scanner, expected } = self.lines.take(self.tables.inputs.len());
-        let mut builder = RowBuilder::new(&self.tables, text, &expected, default_time, chunk.now);
+        let mut builder = RowBuilder::of_chunk(&self.tables, text, &expected, times, &chunk);
         if reading.is_from_source {
             builder.set_reading(reading);
         }
@@ -703,9 +702,7 @@ impl Decoder {
             self.lines.put(PooledScanner { scanner, expected });
             return Err(Box::new(chunk));
         };
-        if let Some(carry) = carry {
-            carry_time(&mut builder, carry);
-        }
+        carry_time(&mut builder);
         let place = |start: usize| {
             let line = memchr::memchr_iter(b'\n', &text.as_bytes()[..start]).count();
             dead(InvalidRecord::new(line, (start, start), Reason::BadEventTime, ""))
@@ -723,7 +720,6 @@ impl Decoder {
         times: ChunkTimes<'_>,
         dead: impl Fn(InvalidRecord, Option<Vec<u8>>) -> DeadRecord,
     ) -> DecodedMessages {
-        let ChunkTimes { default_time, carry } = times;
         let mut buffer = RecordBuffer::with_capacity_for(messages);
         for message in messages {
             buffer.add(*message);
@@ -737,14 +733,11 @@ impl Decoder {
         let (text, invalid) = utf8(&bytes, |_| records.iter().map(|record| record.span).collect());
         self.undeclared.check(&text, &self.tables.advice);
         let PooledScanner { mut scanner, expected } = self.messages.take(self.tables.inputs.len());
-        let mut builder = RowBuilder::new(&self.tables, &text, &expected, default_time, chunk.now);
-        builder.is_mixed = chunk.mixed.is_some();
+        let mut builder = RowBuilder::of_chunk(&self.tables, &text, &expected, times, &chunk);
         let typed = Arc::new(TypedChunk { text: text.clone(), records: typed });
         let mut ends = TypedEnds::new(&typed.records, &mut scanner);
         let (of_records, messages) = each_record(&mut scanner, &text, &records, &mut ends, &self.tables, &mut builder);
-        if let Some(carry) = carry {
-            carry_time(&mut builder, carry);
-        }
+        carry_time(&mut builder);
         let of_records = of_records.into_iter().map(|refused| {
             let record = &records[refused.index];
             let refused = InvalidRecord { index: record.message, ..refused };
@@ -761,12 +754,10 @@ impl Decoder {
             ChunkSource { text: &text, typed: (!typed.records.is_empty()).then_some(typed).map(|typed| typed as _) };
         let mut chunk = finish_chunk(chunk, builder, &place, source, dead_letters, scanner, &self.messages);
         if let Some(mixed) = chunk.chunk.mixed.as_mut().map(Arc::make_mut) {
-            let mut highest = i64::MIN;
-            for (message, clock) in messages.iter().zip(chunk.chunk.clocks.to_mut()) {
-                mixed.records.push((mixed.of_messages[*message as usize], *clock));
-                highest = highest.max(*clock);
-                *clock = highest;
-            }
+            let times = std::mem::take(chunk.chunk.clocks.to_mut());
+            let sources = messages.iter().map(|message| mixed.of_messages[*message as usize]);
+            mixed.records = sources.zip(times.iter().copied()).collect();
+            chunk.chunk.set_record_times(times);
         }
         DecodedMessages {
             chunk: DecodedChunk {
@@ -784,20 +775,24 @@ fn sources_of(part: &TextChunk) -> &[RecordSource] {
 }
 
 /// Fills missing timestamps from the preceding record, and passes the last timestamp to the next chunk.
-fn carry_time(builder: &mut RowBuilder<'_>, carry: &TimeCarry) {
-    let is_file = matches!(carry.default_time, DefaultTime::Before(_));
-    let resolves = is_file && builder.tables.inputs.iter().any(|table| table.repeated_hour.is_some());
-    if let Some(time) = builder.last_time().filter(|_| !resolves) {
+fn carry_time(builder: &mut RowBuilder<'_>) {
+    let Some(carry) = builder.carry else { return };
+    if let Some(time) = builder.last_record_time() {
         carry.pass(time);
     }
     if builder.inherits_time() {
         builder.fill_leading_times(carry.time_before());
     }
-    builder.warn_of_repeated_hour();
-    if resolves {
-        builder.resolve_repeated_hours(|| carry.time_before());
+    if builder.last_record_time().is_none() {
+        carry.pass(carry.time_before());
     }
-    carry.pass(builder.last_time().unwrap_or_else(|| carry.time_before()));
+    builder.pass_clocks();
+}
+
+impl<'c> ChunkTimes<'c> {
+    fn of(carry: &'c TimeCarry) -> ChunkTimes<'c> {
+        ChunkTimes { default_time: carry.default_time, carry: Some(carry) }
+    }
 }
 
 struct ChunkSource<'t> {
@@ -821,16 +816,20 @@ fn finish_chunk(
     let rows = gathered.inputs.iter().map(|rows| rows.as_ref().map_or(0, |rows| rows.len()));
     let expected = rows.map(|rows| rows + rows / 8).collect();
     pool.put(PooledScanner { scanner, expected });
-    let records = gathered.clocks.len() as u64;
+    let records = gathered.times.len() as u64;
+    match chunk.mixed {
+        // The caller knows the sources of the records.
+        Some(_) => chunk.clocks = gathered.times.into(),
+        None => chunk.set_record_times(gathered.times),
+    }
     let commands = gathered.inputs.iter().zip(tables).filter(|(_, table)| table.commands_only);
     let mut last_commands = commands.filter_map(|(rows, _)| rows.as_ref()?.pos.last());
     let notes = DecodeNotes {
         ends_with_command: last_commands.any(|pos| (pos >> phase::BITS) + 1 == records),
-        clocks: DecodedClocks::of(&gathered.clocks),
+        clocks: DecodedClocks::of(chunk.clocks.times()),
         rounded_numbers: gathered.rounded,
         ..DecodeNotes::default()
     };
-    chunk.clocks = gathered.clocks.into();
     chunk.untimed = gathered.untimed;
     chunk.records = gathered.records;
     let ChunkRows { inputs, no_reader, unread, remarks, .. } = gathered;

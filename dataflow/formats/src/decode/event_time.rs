@@ -35,9 +35,9 @@ pub(super) struct Remark {
 }
 
 impl<'t> RowBuilder<'t> {
-    /// Returns the event time, or `None` if it is inherited from the last record of the previous chunk.
+    /// Returns the event time that a record states.
     #[inline(always)]
-    pub(super) fn time(&mut self, record: ScannedRecord<'_>) -> Result<Option<i64>, Box<DecodeError>> {
+    pub(super) fn own_time(&mut self, record: ScannedRecord<'_>) -> Result<Option<i64>, Box<DecodeError>> {
         let ScannedRecord { recipe, tokens, .. } = record;
         if record.parsed_time.is_some() && (recipe.time.is_some() || record.offset.is_none()) {
             return Ok(record.parsed_time);
@@ -58,11 +58,13 @@ impl<'t> RowBuilder<'t> {
         if record.offset.is_some() {
             return Ok(record.offset);
         }
-        let parsed = recipe.times.iter().find_map(|(index, _)| self.token_time(tokens[*index as usize], recipe));
-        if parsed.is_some() {
-            return Ok(parsed);
-        }
-        if !recipe.times.is_empty() {
+        Ok(recipe.times.iter().find_map(|(index, _)| self.token_time(tokens[*index as usize], recipe)))
+    }
+
+    /// Returns the event time of a record that states none, or `None` if it is inherited from the previous chunk.
+    #[inline(always)]
+    pub(super) fn missing_time(&mut self, record: ScannedRecord<'_>) -> Result<Option<i64>, Box<DecodeError>> {
+        if !record.recipe.times.is_empty() {
             self.handle_missing_time(record)?;
         }
         self.note_untimed(record);
@@ -83,7 +85,7 @@ impl<'t> RowBuilder<'t> {
 
     #[inline(never)]
     fn token_time_slow(&self, token: JsonToken, recipe: &Recipe) -> Option<i64> {
-        time_of(token, &self.texts, self.tables.times(recipe.input))
+        time_of(token, &self.texts, self.time_reader(recipe.input))
     }
 
     #[inline(always)]

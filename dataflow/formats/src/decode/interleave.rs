@@ -61,13 +61,12 @@ fn accepted_lines(part: &DecodedChunk, lines: &[u32]) -> impl Iterator<Item = u3
 /// Sets the clocks and the original records of the chunk.
 fn with_records(mut chunk: Chunk, parts: &[DecodedChunk], records: &[PartRecord]) -> Chunk {
     let mixed = Arc::make_mut(chunk.mixed.get_or_insert_default());
-    let mut highest = i64::MIN;
-    for record in records {
-        let clock = parts[record.part].chunk.clocks.times()[record.index];
-        mixed.records.push((mixed.of_messages[record.line as usize], clock));
-        highest = highest.max(clock);
-        chunk.clocks.to_mut().push(highest);
-    }
+    let of_parts: Vec<Vec<i64>> =
+        parts.iter().map(|part| part.chunk.record_times(0..part.chunk.clocks.len())).collect();
+    let times: Vec<i64> = records.iter().map(|record| of_parts[record.part][record.index]).collect();
+    let sources = records.iter().map(|record| mixed.of_messages[record.line as usize]);
+    mixed.records = sources.zip(times.iter().copied()).collect();
+    chunk.set_record_times(times);
     let originals: Option<Vec<&Whole>> = parts.iter().map(|part| part.chunk.records.as_ref()).collect();
     let order = records.iter().map(|record| (record.part, record.index));
     chunk.records = originals.map(|originals| Whole::interleave(&originals, order));

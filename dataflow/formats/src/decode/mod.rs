@@ -78,7 +78,7 @@ pub use recorded::{RecordedMessage, TranslatedRecord};
 pub use text_chunk::{
     OffsetMapper, RecordSource, SourceFile, TEXT_CHUNK_BYTES, TextChunk, TextForm, TextSyntax, chunk_bytes,
 };
-pub use time_carry::{LastTime, TimeCarry, TimeCarryChain};
+pub use time_carry::{ClockChain, LastTime, TimeCarry, TimeCarryChain};
 pub use timed::{RecordTimer, TimedRecord, TimedRecords};
 pub use unread::{TypeOrigin, UnreadRecord};
 

@@ -20,6 +20,8 @@ pub struct DecodeNotes {
     pub lines: Option<Vec<u32>>,
     /// Messages for the source to publish.
     pub replies: Vec<Reply>,
+    /// How long it took to decode, if the intake has done that ahead of time.
+    pub took: std::time::Duration,
 }
 
 /// The clocks that the records of a chunk had before an intake adjusted them.

@@ -1,76 +1,97 @@
-//! Local times that occur twice when daylight saving time ends. They are parsed as their first occurrence, and moved to
-//! the second one here if the order of a file's records implies it.
+//! Event times in the hour that occurs twice when daylight saving time ends.
+//!
+//! Such a time is parsed as its first occurrence, and takes the slow path. That parses it once more, for the second
+//! occurrence, and chooses between them by the earlier records.
 
-use super::row_builder::{DefaultTime, RowBuilder};
+use super::error::DecodeError;
+use super::row_builder::{RowBuilder, ScannedRecord};
 use super::tables::InputTable;
-use rarog_columns::batch::phase;
 use rarog_columns::batch::whole::Whole;
 use rarog_plan::plan::RepeatedHour;
 use rarog_plan::value::Value;
-use rarog_plan::value::text::to_text;
+use rarog_plan::value::written_time::{Occurrence, TimeReader};
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
-impl RowBuilder<'_> {
-    /// Warns once of an event time that occurs twice, unless the program has a rule for it.
-    pub(super) fn warn_of_repeated_hour(&self) {
-        for (input, (table, taken)) in (0..).zip(self.tables.inputs.iter().zip(&self.taken)) {
-            let times = self.tables.times(Some(input));
-            if table.repeated_hour.is_none()
-                && !table.warned.repeated_hour.load(Ordering::Relaxed)
-                && times.may_repeat(&taken.time)
-                && let Some(time) = taken.time.iter().find(|time| times.second_occurrence(**time).is_some())
-                && !table.warned.repeated_hour.swap(true, Ordering::Relaxed)
-            {
-                self.tables.advice.add(format!(
-                    "a record of {} has a local time that occurs twice, and is read as the first one, {}; if the file \
-                     is in time order, add .from(…, time_zone: …, repeated_hour: \"in_order\"), or \"unique\" if it has \
-                     one record per time",
-                    table.event,
-                    to_text(&Value::Time(*time))
-                ));
-            }
+impl<'t> RowBuilder<'t> {
+    /// Returns the parser of event times.
+    pub(super) fn time_reader(&self, input: Option<u32>) -> &'t TimeReader {
+        match (self.occurrence, input) {
+            (Occurrence::Second, Some(input)) => &self.tables.inputs[input as usize].second_occurrences,
+            _ => self.tables.times(input),
         }
     }
 
-    /// Applies the rules to all rows. `time_before` returns the time of the last row of the earlier chunks.
-    pub(super) fn resolve_repeated_hours(&mut self, time_before: impl Fn() -> i64) {
-        let tables = self.tables;
-        let mut rows: Vec<(u64, usize, usize)> = Vec::new();
-        for (input, taken) in self.taken.iter().enumerate() {
-            rows.extend(taken.pos.iter().enumerate().map(|(row, pos)| (*pos, input, row)));
-        }
-        rows.sort();
-        let rule = |(input, table): (u32, &InputTable)| {
-            let may_repeat = || tables.times(Some(input)).may_repeat(&self.taken[input as usize].time);
-            table.repeated_hour.filter(|rule| *rule != RepeatedHour::First && may_repeat())
-        };
-        let rules: Vec<Option<RepeatedHour>> = (0..).zip(&tables.inputs).map(rule).collect();
-        let mut previous = None;
-        for (pos, input, row) in rows {
-            let taken = &mut self.taken[input];
-            let first = taken.time[row];
-            if let Some(rule) = rules[input]
-                && let Some(second) = tables.times(Some(input as u32)).second_occurrence(first)
-                && let previous = previous.unwrap_or_else(&time_before)
-                && (first < previous || first == previous && rule == RepeatedHour::Unique)
-                && previous <= second
-            {
-                taken.time[row] = second;
-                taken.repeated.push(row);
-                let table = &tables.inputs[input];
-                if let Some(column) = table.time.and_then(|field| table.fields[field as usize].column) {
-                    taken.columns[column as usize].replace_time(row, second);
-                }
-                let record = (pos >> phase::BITS) as usize;
-                self.clocks[record] = self.clocks[record].max(second);
+    /// Returns whether a time could be meant as its second occurrence.
+    #[inline(always)]
+    pub(super) fn may_be_repeated(&mut self, input: u32, time: i64) -> bool {
+        self.tables.times(Some(input)).has_zone()
+            && !self.taken[input as usize].unrepeated.contains(&time)
+            && self.occurs_again(input, time)
+    }
+
+    #[cold]
+    fn occurs_again(&mut self, input: u32, time: i64) -> bool {
+        let times = self.tables.times(Some(input));
+        self.taken[input as usize].unrepeated = times.unrepeated_around(time);
+        times.occurs_again(time)
+    }
+
+    /// Returns the second occurrence of a record's time, if that is the one that it means.
+    #[cold]
+    pub(super) fn second_occurrence(
+        &mut self,
+        record: ScannedRecord<'_>,
+        input: u32,
+        first: i64,
+    ) -> Result<Option<i64>, Box<DecodeError>> {
+        self.occurrence = Occurrence::Second;
+        let second = self.own_time(record);
+        self.occurrence = Occurrence::First;
+        // A time with an offset is the same in both readings.
+        let Some(second) = second?.filter(|second| *second != first) else { return Ok(None) };
+        let margin = (second - first) / 2;
+        let is_second = match self.tables.inputs[input as usize].repeated_hour {
+            Some(RepeatedHour::First) => false,
+            Some(RepeatedHour::InOrder) => (first + 1..=second).contains(&self.previous_time()),
+            Some(RepeatedHour::Unique) => (first..=second).contains(&self.previous_time()),
+            None if self.is_live() => {
+                self.sending_time().is_some_and(|sent| sent.abs_diff(second) <= margin.unsigned_abs())
+                    || self.source_clock(input) >= first + margin
             }
-            previous = Some(taken.time[row]);
+            // A file may go back in time, as for each device.
+            None => self.previous_time() >= first + margin,
+        };
+        Ok(is_second.then_some(second))
+    }
+
+    fn previous_time(&self) -> i64 {
+        self.last_record_time().or_else(|| Some(self.carry?.time_before())).unwrap_or(i64::MIN)
+    }
+
+    /// Returns the highest event time so far of the inputs that have the same source as this one.
+    fn source_clock(&mut self, input: u32) -> i64 {
+        let source = self.tables.inputs[input as usize].source;
+        let before = self.carry.and_then(|carry| carry.clocks.as_ref()).map_or(i64::MIN, |of| of.before(source));
+        let inputs = self.tables.inputs.iter().zip(&mut self.taken).filter(|(table, _)| table.source == source);
+        inputs.map(|(_, rows)| rows.highest_time()).fold(before, i64::max)
+    }
+
+    /// Passes the clocks of the sources on to the next chunk.
+    pub(super) fn pass_clocks(&mut self) {
+        let Some(clocks) = self.carry.and_then(|carry| carry.clocks.as_ref()) else { return };
+        clocks.pass(self.tables.inputs.iter().zip(&mut self.taken).map(|(of, rows)| (of.source, rows.highest_time())));
+    }
+
+    /// Corrects the declared time field of the row that a record has just added, if any.
+    #[cold]
+    pub(super) fn set_second_occurrence(&mut self, input: u32, second: i64) {
+        let table = &self.tables.inputs[input as usize];
+        let taken = &mut self.taken[input as usize];
+        let (Some(row), true) = (taken.time.len().checked_sub(1), table.read) else { return };
+        taken.repeated.push(row);
+        if let Some(column) = table.time.and_then(|field| table.fields[field as usize].column) {
+            taken.columns[column as usize].replace_time(row, second);
         }
-        for record in 1..self.clocks.len() {
-            self.clocks[record] = self.clocks[record].max(self.clocks[record - 1]);
-        }
-        self.arrival = DefaultTime::Before(previous);
     }
 }
 

@@ -2,6 +2,7 @@
 //!
 //! Invariant: a rejected record changes neither the columns nor the clock.
 
+use super::decoder::ChunkTimes;
 use super::envelope::BrokerEnvelope;
 use super::error::DecodeError;
 use super::event_time::Remark;
@@ -9,11 +10,13 @@ use super::reading::{Disposition, FormReading};
 use super::recipe::{NO_COLUMN, Recipe, RecipeStep};
 use super::repeated_hour::with_repeated_hours;
 use super::tables::{InputTable, InputTables, RestOfRecord};
+use super::time_carry::TimeCarry;
 use super::time_text::TimeBuffers;
 use super::unread::UnreadRecord;
 use super::{EARLY_BEFORE_NS, mismatch};
 use crate::reason::Reason;
 use data_encoding::HEXLOWER;
+use rarog_columns::batch::Chunk;
 use rarog_columns::batch::whole::{IN_DATA, RawRow, RecordText, Whole};
 use rarog_columns::batch::{EventTypes, Rows, UntimedRecords, phase};
 use rarog_columns::column::builder::{Action, ColumnBuilder, fits, fits_plainly, push, time_of};
@@ -24,7 +27,9 @@ use rarog_columns::limits::max_ahead_ns;
 use rarog_columns::span::StrSpan;
 use rarog_plan::plan::MessageProperty;
 use rarog_plan::value::Value;
+use rarog_plan::value::written_time::Occurrence;
 use rarog_plan::value::written_time::TimeReader;
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -49,6 +54,10 @@ pub(super) struct InputRows {
     whole: Vec<RawRow>,
     /// The rows whose time is the second occurrence of their local time.
     pub repeated: Vec<usize>,
+    /// A period whose times are known not to be first occurrences.
+    pub unrepeated: Range<i64>,
+    /// A number of leading rows, and their highest time.
+    highest: Option<(usize, i64)>,
     pub time_buffers: TimeBuffers,
 }
 
@@ -62,13 +71,16 @@ pub(super) struct RowBuilder<'t> {
     pub(super) taken: Vec<InputRows>,
     /// Expected rows by input.
     expected: &'t [usize],
-    pub(super) clocks: Vec<i64>,
+    /// The time to which each record advances the clock, or `i64::MIN`.
+    pub(super) times: Vec<i64>,
     /// The span of each record, if requested.
     places: Vec<RawRow>,
-    clock: i64,
-    /// Whether the clock starts afresh with each record of a message.
-    pub(super) is_mixed: bool,
     pub(super) arrival: DefaultTime,
+    /// Has the times of the earlier chunks.
+    pub(super) carry: Option<&'t TimeCarry>,
+    /// See [`Chunk::has_waited`].
+    has_waited: bool,
+    pub(super) occurrence: Occurrence,
     /// The decoding rules of the current message, or `None` if the record is not from a message.
     pub(super) reading: Option<&'t FormReading>,
     envelope: Option<&'t dyn BrokerEnvelope>,
@@ -95,7 +107,8 @@ pub(super) struct RowBuilder<'t> {
 
 pub(super) struct ChunkRows {
     pub inputs: Vec<Option<Rows>>,
-    pub clocks: Vec<i64>,
+    /// See [`RowBuilder::times`].
+    pub times: Vec<i64>,
     pub untimed: UntimedRecords,
     pub records: Option<Whole>,
     pub no_reader: u64,
@@ -133,11 +146,12 @@ impl<'t> RowBuilder<'t> {
             texts: ChunkTexts { slots: vec![JsonToken::NONE; slots], ..ChunkTexts::new(text) },
             taken: tables.inputs.iter().map(|_| InputRows::default()).collect(),
             expected,
-            clocks: Vec::with_capacity(expected.iter().sum::<usize>()),
+            times: Vec::with_capacity(expected.iter().sum::<usize>()),
             places: Vec::with_capacity(if tables.places { expected.iter().sum() } else { 0 }),
-            clock: i64::MIN,
-            is_mixed: false,
             arrival,
+            carry: None,
+            has_waited: false,
+            occurrence: Occurrence::First,
             reading: None,
             envelope: None,
             chunk_arrival: arrival,
@@ -154,12 +168,21 @@ impl<'t> RowBuilder<'t> {
         }
     }
 
+    /// Creates the builder of a chunk, which follows those of its `carry`.
+    pub fn of_chunk(
+        tables: &'t InputTables,
+        text: &'t str,
+        expected: &'t [usize],
+        ChunkTimes { default_time, carry }: ChunkTimes<'t>,
+        chunk: &Chunk,
+    ) -> RowBuilder<'t> {
+        let builder = RowBuilder::new(tables, text, expected, default_time, chunk.now);
+        RowBuilder { carry, has_waited: chunk.has_waited, ..builder }
+    }
+
     /// Sets the decoding rules for the following records.
     pub fn set_reading(&mut self, reading: &'t FormReading) {
         self.reading = Some(reading);
-        if self.is_mixed {
-            self.clock = i64::MIN;
-        }
     }
 
     /// Sets the envelope for the following records.
@@ -178,7 +201,7 @@ impl<'t> RowBuilder<'t> {
     pub(super) fn default_time(&mut self) -> Option<i64> {
         self.has_default_times = true;
         if self.wall_clock.is_some() && !self.has_broker_time {
-            self.untimed.push(self.clocks.len() as u32);
+            self.untimed.push(self.times.len() as u32);
         }
         self.last_time()
     }
@@ -189,12 +212,17 @@ impl<'t> RowBuilder<'t> {
 
     /// Returns the number of accepted records.
     pub fn records(&self) -> usize {
-        self.clocks.len()
+        self.times.len()
     }
 
     /// Returns whether records arrive as they happen, unlike those of a file that is not followed.
     pub(super) fn is_live(&self) -> bool {
         self.wall_clock.is_some()
+    }
+
+    /// Returns when the current live record was sent, if that is known.
+    pub(super) fn sending_time(&self) -> Option<i64> {
+        if self.has_broker_time || !self.has_waited { self.last_time() } else { None }
     }
 
     /// Returns whether a time is neither in the future, nor the first early one of its event type.
@@ -215,7 +243,7 @@ impl<'t> RowBuilder<'t> {
         let taken = self.try_append(record);
         if taken.is_err() {
             self.roll_back(record.recipe.input);
-            self.untimed.truncate(self.clocks.len() as u32);
+            self.untimed.truncate(self.times.len() as u32);
         }
         taken
     }
@@ -270,7 +298,7 @@ impl<'t> RowBuilder<'t> {
         let times = tables.times(Some(input));
         let is_taken = self.reading.is_none_or(|reading| reading.disposition(Some(input)) == Disposition::Accepted);
         if !is_taken
-            || time.is_some_and(|time| !self.is_ordinary(Some(input), time))
+            || time.is_some_and(|time| !self.is_ordinary(Some(input), time) || self.may_be_repeated(input, time))
             || !table.read && self.tables.has_rows
         {
             return None;
@@ -305,7 +333,7 @@ impl<'t> RowBuilder<'t> {
         Some(())
     }
 
-    /// Returns the time of a record without a time field as [`RowBuilder::time`] does, unless that may need a warning.
+    /// Returns the time of a record without a time field as [`RowBuilder::time_in_range`] does, unless that may need a warning.
     #[inline(always)]
     fn plain_time_without_field(&mut self, record: ScannedRecord<'_>, table: &InputTable) -> Option<Option<i64>> {
         if table.computed_time.is_some() {
@@ -317,12 +345,13 @@ impl<'t> RowBuilder<'t> {
     }
 
     /// Returns whether [`RowBuilder::append_plain`] would take valid records of an input that have these times.
-    pub fn accepts_plainly(&self, input: u32, times: &[i64]) -> bool {
+    pub fn accepts_plainly(&mut self, input: u32, times: &[i64]) -> bool {
         let earliest = if self.checks_early_times(Some(input)) { EARLY_BEFORE_NS } else { i64::MIN };
         self.reading.is_none_or(|reading| reading.disposition(Some(input)) == Disposition::Accepted)
             && (self.tables.inputs[input as usize].read || !self.tables.has_rows)
             && !self.tables.inputs[input as usize].commands_only
             && times.iter().fold(true, |all, time| all & (earliest..=self.latest).contains(time))
+            && !times.iter().any(|time| self.may_be_repeated(input, *time))
     }
 
     /// Completes the only records of a chunk, whose values are in the columns. Each has one byte as its span.
@@ -336,12 +365,7 @@ impl<'t> RowBuilder<'t> {
             taken.whole.extend(spans().take(if table.whole { times.len() } else { 0 }));
         }
         self.places.extend(spans().take(if self.tables.places { times.len() } else { 0 }));
-        let mut clock = self.clock;
-        self.clocks.extend(times.iter().map(|time| {
-            clock = clock.max(*time);
-            clock
-        }));
-        self.clock = clock;
+        self.times.extend_from_slice(times);
         if let DefaultTime::Before(before) = &mut self.arrival {
             *before = times.last().copied().or(*before);
         }
@@ -351,7 +375,7 @@ impl<'t> RowBuilder<'t> {
     #[inline(always)]
     fn finish_row(&mut self, record: ScannedRecord<'_>, input: u32, time: i64, whole: bool) {
         let taken = &mut self.taken[input as usize];
-        taken.pos.push((self.clocks.len() as u64) << phase::BITS | phase::DIRECT);
+        taken.pos.push((self.times.len() as u64) << phase::BITS | phase::DIRECT);
         taken.time.push(time);
         if whole {
             taken.whole.push(raw_row(record));
@@ -361,8 +385,7 @@ impl<'t> RowBuilder<'t> {
     /// Like [`RowBuilder::advance_clock`], for a time that needs no warning.
     #[inline(always)]
     fn pass_time(&mut self, record: ScannedRecord<'_>, time: i64) {
-        self.clock = self.clock.max(time);
-        self.clocks.push(self.clock);
+        self.times.push(time);
         if self.tables.places {
             self.places.push(raw_row(record));
         }
@@ -406,10 +429,13 @@ impl<'t> RowBuilder<'t> {
         {
             return self.skip(record, fate);
         }
-        let time = self.time_in_range(record)?;
+        let (time, occurrence) = self.time_in_range(record)?;
         match input {
             Some(input) => self.row(record, input as usize, time)?,
             None => self.unread(record.span),
+        }
+        if let (Occurrence::Second, Some(input), Some(time)) = (occurrence, input, time) {
+            self.set_second_occurrence(input, time);
         }
         self.advance_clock(record, time);
         Ok(())
@@ -419,7 +445,7 @@ impl<'t> RowBuilder<'t> {
     #[inline(never)]
     fn skip(&mut self, record: ScannedRecord<'_>, fate: Disposition) -> Result<(), Box<DecodeError>> {
         if fate != Disposition::Elsewhere {
-            let time = self.time_in_range(record)?;
+            let (time, _) = self.time_in_range(record)?;
             self.unread(record.span);
             self.advance_clock(record, time);
         }
@@ -428,12 +454,20 @@ impl<'t> RowBuilder<'t> {
     }
 
     #[inline(always)]
-    fn time_in_range(&mut self, record: ScannedRecord<'_>) -> Result<Option<i64>, Box<DecodeError>> {
-        let time = self.time(record)?;
-        if time.is_some_and(|time| time > self.latest) {
+    fn time_in_range(&mut self, record: ScannedRecord<'_>) -> Result<(Option<i64>, Occurrence), Box<DecodeError>> {
+        let Some(mut time) = self.own_time(record)? else { return Ok((self.missing_time(record)?, Occurrence::First)) };
+        let mut occurrence = Occurrence::First;
+        if let Some(input) = record.recipe.input
+            && self.may_be_repeated(input, time)
+            && let Some(second) = self.second_occurrence(record, input, time)?
+        {
+            time = second;
+            occurrence = Occurrence::Second;
+        }
+        if time > self.latest {
             self.check_future(record)?;
         }
-        Ok(time)
+        Ok((Some(time), occurrence))
     }
 
     /// The clock after a record that is ahead of it. A row's future version counts as its arrival, so that it makes no
@@ -447,13 +481,12 @@ impl<'t> RowBuilder<'t> {
     /// Advances the clock and stores the span of an accepted record.
     #[inline(always)]
     fn advance_clock(&mut self, record: ScannedRecord<'_>, time: Option<i64>) {
-        match time {
-            Some(_) if self.table(record).is_some_and(|table| table.commands_only) => {}
-            Some(time) if time > self.latest => self.clock = self.clock.max(self.clock_of_future(record)),
-            Some(time) => self.clock = self.clock.max(time),
-            None => self.inheriting += 1,
-        }
-        self.clocks.push(self.clock);
+        self.inheriting += usize::from(time.is_none());
+        self.times.push(match time {
+            Some(_) if self.table(record).is_some_and(|table| table.commands_only) => i64::MIN,
+            Some(time) if time > self.latest => self.clock_of_future(record),
+            time => time.unwrap_or(i64::MIN),
+        });
         if self.tables.places {
             self.places.push(raw_row(record));
         }
@@ -500,7 +533,7 @@ impl<'t> RowBuilder<'t> {
         for &column in &record.recipe.missing {
             taken.columns[column as usize].push_null();
         }
-        taken.pos.push((self.clocks.len() as u64) << phase::BITS | phase::DIRECT);
+        taken.pos.push((self.times.len() as u64) << phase::BITS | phase::DIRECT);
         taken.time.push(time.unwrap_or_default());
         if table.whole {
             let row = match record.recipe.object.filter(|_| !record.recipe.with_outer) {
@@ -565,6 +598,14 @@ impl<'t> RowBuilder<'t> {
     }
 
     /// Returns the time of the last record, unless it depends on the previous chunk.
+    pub fn last_record_time(&self) -> Option<i64> {
+        match self.arrival {
+            DefaultTime::At(_) => self.times.last().copied(),
+            DefaultTime::Before(before) => before,
+        }
+    }
+
+    /// Returns the time that a record without one would get now, unless it depends on the previous chunk.
     pub fn last_time(&self) -> Option<i64> {
         match self.arrival {
             DefaultTime::At(now) => Some(now),
@@ -579,9 +620,7 @@ impl<'t> RowBuilder<'t> {
 
     /// Assigns this time to the leading records that have none.
     pub fn fill_leading_times(&mut self, time: i64) {
-        for clock in &mut self.clocks {
-            *clock = time.max(*clock);
-        }
+        self.times[..self.inheriting].fill(time);
         let head = (self.inheriting as u64) << phase::BITS;
         for taken in &mut self.taken {
             let rows = taken.pos.partition_point(|pos| *pos < head);
@@ -643,7 +682,7 @@ impl<'t> RowBuilder<'t> {
         let records = self.tables.places.then(|| whole(self.places));
         let no_reader = self.no_reader;
         let remarks = self.remarks;
-        ChunkRows { inputs, clocks: self.clocks, untimed: self.untimed, records, no_reader, unread, remarks, rounded }
+        ChunkRows { inputs, times: self.times, untimed: self.untimed, records, no_reader, unread, remarks, rounded }
     }
 }
 
@@ -724,6 +763,13 @@ impl InputRows {
             self.whole.reserve(rows);
         }
         self.columns = table.columns.iter().map(|ty| ColumnBuilder::new(ty, rows)).collect();
+    }
+
+    pub fn highest_time(&mut self) -> i64 {
+        let (known, highest) = self.highest.unwrap_or((0, i64::MIN));
+        let highest = self.time[known..].iter().copied().fold(highest, i64::max);
+        self.highest = Some((self.time.len(), highest));
+        highest
     }
 
     /// Removes the column values of a rejected record.

@@ -14,6 +14,7 @@ use rarog_columns::cpu::InstructionSet;
 use rarog_columns::json::value::DeclaredFields;
 use rarog_plan::plan::{Input, InputId, MessageProperty, Op, Plan, ROW_MEMBER, RepeatedHour};
 use rarog_plan::value::Type;
+use rarog_plan::value::written_time::Occurrence;
 use rarog_plan::value::written_time::TimeReader;
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -93,6 +94,9 @@ pub(super) struct InputTable {
     /// Whether its records are commands, which advance no clock.
     pub commands_only: bool,
     pub repeated_hour: Option<RepeatedHour>,
+    pub second_occurrences: TimeReader,
+    /// In a live run, the first source that it is read from.
+    pub source: usize,
     pub warned: TimeWarnings,
     /// The fields that are read, or that have a declared type to check.
     pub fields: Vec<InputField>,
@@ -138,7 +142,6 @@ pub(super) enum RestOfRecord {
 pub(super) struct TimeWarnings {
     pub early: AtomicBool,
     pub future: AtomicBool,
-    pub repeated_hour: AtomicBool,
     pub unreadable: AtomicBool,
     pub untimed: AtomicBool,
 }
@@ -158,6 +161,8 @@ pub(super) struct InputTables {
     pub places: bool,
     /// See [`InputTables::drop_rows`].
     pub has_rows: bool,
+    /// See [`RecordTimer::only_times`](super::RecordTimer::only_times).
+    pub has_only_times: bool,
     /// Whether records are compared with those of a history, on all declared fields.
     pub has_history: bool,
     /// Whether the plan needs the whole records of any input, even if rows are dropped.
@@ -241,6 +246,7 @@ impl InputTables {
             advice,
             places,
             has_rows: true,
+            has_only_times: false,
             has_history: plan.subscriptions.iter().any(|of| of.history_of.is_some()),
             instructions: InstructionSet::detect(),
             key_filter: KeyFilter::new(&keys),
@@ -411,6 +417,8 @@ fn input_table(plan: &Plan, id: InputId, input: &Input, read: bool, keys: &mut K
         commands_only: plan.inputs[id as usize].commands_only,
         has_own_clocks: plan.key_clocks.iter().any(|clock| clock.columns.iter().any(|(input, _)| *input == id)),
         repeated_hour: plan.subscriptions.iter().filter(|of| of.event == input.event).find_map(|of| of.repeated_hour),
+        second_occurrences: time_reader(plan, id).with_occurrence(Occurrence::Second),
+        source: input.subscriptions.first().map_or(0, |source| *source as usize),
         warned: TimeWarnings::default(),
         fields,
         columns: types,

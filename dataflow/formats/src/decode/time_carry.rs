@@ -9,7 +9,8 @@
 
 use super::row_builder::DefaultTime;
 use parking_lot::{Condvar, Mutex};
-use std::sync::Arc;
+use rarog_plan::plan::Plan;
+use std::sync::{Arc, OnceLock};
 
 #[derive(Debug, Default)]
 struct CarriedTime {
@@ -58,7 +59,7 @@ impl TimeCarryChain {
     pub fn carry(&mut self) -> TimeCarry {
         let after = Arc::new(CarriedTime::default());
         let before = std::mem::replace(&mut self.last, after.clone());
-        TimeCarry { before, after, default_time: DefaultTime::Before(None), evt_time: 0 }
+        TimeCarry { before, after, default_time: DefaultTime::Before(None), evt_time: 0, clocks: None }
     }
 
     /// Returns a handle to the time of the last record so far.
@@ -86,6 +87,7 @@ pub struct TimeCarry {
     pub(super) default_time: DefaultTime,
     /// The time of `.evt` lines without one, in ns. They never inherit.
     pub(super) evt_time: i64,
+    pub(super) clocks: Option<ClockCarry>,
 }
 
 impl TimeCarry {
@@ -96,6 +98,7 @@ impl TimeCarry {
             after: Arc::default(),
             default_time: DefaultTime::At(time),
             evt_time: 0,
+            clocks: None,
         }
     }
 
@@ -104,6 +107,15 @@ impl TimeCarry {
         let mut carry = TimeCarry::fixed(time);
         carry.evt_time = time;
         carry
+    }
+
+    /// Makes the chunk the next one of a chain, if there is one.
+    pub fn with_clocks(mut self, chain: Option<&mut ClockChain>) -> TimeCarry {
+        self.clocks = chain.map(|chain| {
+            let after = ClockChain::default();
+            ClockCarry { before: std::mem::replace(chain, after.clone()), after }
+        });
+        self
     }
 
     /// Time of the last record before this chunk, ns; waits until it is known.
@@ -120,6 +132,46 @@ impl TimeCarry {
 impl Drop for TimeCarry {
     fn drop(&mut self) {
         self.after.put(0);
+    }
+}
+
+/// The highest event time of each source after a live chunk, by which the next one reads local times that occur twice.
+#[derive(Clone, Debug, Default)]
+pub struct ClockChain(Arc<OnceLock<Vec<i64>>>);
+
+impl ClockChain {
+    /// Returns `None` if the plan reads no local times.
+    pub fn starting_at(plan: &Plan, clocks: Vec<i64>) -> Option<ClockChain> {
+        plan.inputs.iter().any(|input| input.times.zone.is_some()).then(|| ClockChain(Arc::new(clocks.into())))
+    }
+}
+
+#[derive(Debug)]
+pub(super) struct ClockCarry {
+    before: ClockChain,
+    after: ClockChain,
+}
+
+impl ClockCarry {
+    /// Waits until the previous chunk is decoded.
+    pub fn before(&self, source: usize) -> i64 {
+        self.before.0.wait().get(source).copied().unwrap_or(i64::MIN)
+    }
+
+    /// Takes sources with times that they have reached.
+    pub fn pass(&self, reached: impl Iterator<Item = (usize, i64)>) {
+        let mut clocks = self.before.0.wait().clone();
+        for (source, time) in reached {
+            clocks.resize(clocks.len().max(source + 1), i64::MIN);
+            clocks[source] = clocks[source].max(time);
+        }
+        _ = self.after.0.set(clocks);
+    }
+}
+
+impl Drop for ClockCarry {
+    fn drop(&mut self) {
+        _ = self.after.0.set(Vec::new());
     }
 }
 

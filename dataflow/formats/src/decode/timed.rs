@@ -250,6 +250,26 @@ impl RecordTimer {
         RecordTimer { decoder, untyped, event: None, reading, lines: Scanner::default(), messages: Scanner::default() }
     }
 
+    /// Lets columnar files read only the columns that event times depend on, so it no longer knows which rows are invalid.
+    pub fn only_times(mut self) -> RecordTimer {
+        self.decoder.tables.has_only_times = true;
+        self
+    }
+
+    /// Returns the time of each record of a chunk. `before` is that of the record before it.
+    pub fn times_of(&mut self, part: TextChunk, before: i64) -> Vec<i64> {
+        if let TextSyntax::Columns(batch) = &part.syntax {
+            let mut times = vec![before; batch.len()];
+            if self.read_row_times(batch, before, |row, time| times[row] = time).is_some() {
+                return times;
+            }
+        }
+        let file = SourceFile::unnamed(&part);
+        let mut records = TimedRecords::split(part, &file, before, &mut 0);
+        self.set_times(&mut records);
+        records.iter().map(|record| record.time).collect()
+    }
+
     /// Selects the rules for a file that was given this event type, or none.
     pub fn select(&mut self, event: Option<&Arc<str>>) {
         if self.event.as_ref() != event {
@@ -285,8 +305,14 @@ impl RecordTimer {
         }
     }
 
-    /// Reads the rows of a whole batch in place. Returns `None` if they need splitting.
     fn set_row_times(&mut self, records: &mut TimedRecords, batch: &ColumnBatch, before: i64) -> Option<()> {
+        let rows = records.records.make_contiguous();
+        records.may_be_irregular = !self.read_row_times(batch, before, |row, time| rows[row].time = time)?;
+        Some(())
+    }
+
+    /// Reads the rows of a whole batch in place, and returns whether they are regular. `None` if they need splitting.
+    fn read_row_times(&mut self, batch: &ColumnBatch, before: i64, mut set: impl FnMut(usize, i64)) -> Option<bool> {
         let reading = self.reading.as_plain_json()?;
         let tables = &self.decoder.tables;
         let expected = vec![0; tables.inputs.len()];
@@ -294,11 +320,9 @@ impl RecordTimer {
         if reading.is_from_source {
             builder.set_reading(reading);
         }
-        let rows = records.records.make_contiguous();
-        let set_time = |row: usize, time: Option<i64>| rows[row].time = time.unwrap_or(before);
+        let set_time = |row: usize, time: Option<i64>| set(row, time.unwrap_or(before));
         let refused = batch.append_all(&mut self.lines.typed, reading.untyped, set_time, &mut builder);
-        records.may_be_irregular = !are_regular(&builder, records.len() - refused.len());
-        Some(())
+        Some(are_regular(&builder, batch.len() - refused.len()))
     }
 
     /// Reads JSON lines, CSV and verbatim lines in place. Returns `None` if they need translating or splitting.
@@ -371,7 +395,8 @@ impl RecordTimer {
 fn are_regular(builder: &RowBuilder<'_>, valid: usize) -> bool {
     builder.records() == valid
         && !builder.has_default_times
-        && builder.tables().inputs.iter().all(|table| table.repeated_hour.is_none() && !table.commands_only)
+        && builder.tables().inputs.iter().all(|table| !table.commands_only)
+        && builder.taken.iter().all(|rows| rows.repeated.is_empty())
 }
 
 impl Decoder {

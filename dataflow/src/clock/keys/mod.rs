@@ -211,8 +211,7 @@ impl KeyTimes {
     /// Applies what a chunk says about its sources. [`KeyTimes::advance`] then applies its records.
     pub fn begin(&mut self, chunk: &Chunk, history: Option<StreamHistory>) -> FleetChanges {
         let reads = |source: u32| self.clocks[0].reads(source as usize);
-        let sources = (0..).zip(chunk.connected_since.iter().flat_map(|since| since.iter()));
-        let since = sources.filter(|(source, since)| reads(*source) && **since != NEVER).map(|(_, since)| *since).max();
+        let since = chunk.connected_since(reads);
         self.is_held = [self.is_held[1], chunk.awaits_backlog(self.backlog_delay, reads)];
         let mut changes = FleetChanges { is_stale: self.is_held == [true, false], outage_end: None };
         if std::mem::replace(&mut self.connected_since, since) != since {

@@ -380,7 +380,7 @@ fn supersedes(later: &Chunk, earlier: &Chunk) -> bool {
         && later.loading == earlier.loading
         && later.follows == earlier.follows
         && later.backlog_ends == earlier.backlog_ends
-        && later.connected_since == earlier.connected_since
+        && later.outages == earlier.outages
         && later.history == earlier.history
         && !later.end
 }

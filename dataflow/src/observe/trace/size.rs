@@ -38,6 +38,7 @@ pub fn of_chunk(chunk: &Chunk, inputs: &[Option<Rows>]) -> usize {
         + chunk.commands.as_ref().map_or(0, |commands| commands.len() * COMMAND_BYTES)
         + chunk.mixed.as_deref().map_or(0, of_mixed)
         + chunk.clocks.heap_size()
+        + chunk.disorder.heap_size()
         + key_times.sum::<usize>() * size_of::<KeyTime>()
         + chunk.records.as_ref().map_or(0, of_whole)
         + texts.chain(wholes).max().unwrap_or(0)

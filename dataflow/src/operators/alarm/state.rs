@@ -48,6 +48,11 @@ impl AlarmTimes {
     fn deadline(&self, start: Option<i64>, length: Option<i64>) -> Option<i64> {
         self.gaps.deadline(start?, length?)
     }
+
+    #[inline]
+    fn silence_end(&self, last_record: Option<i64>) -> Option<i64> {
+        self.gaps.silence_deadline(last_record?, self.silent?)
+    }
 }
 
 #[inline(always)]
@@ -102,6 +107,10 @@ pub enum AlarmTimer {
     Expire,
     /// Raises an alarm again that history has raised. The other timers with this time belong to the history.
     Announce,
+}
+
+impl AlarmTimer {
+    pub const FIRST: AlarmTimer = AlarmTimer::Unshelve;
 }
 
 #[derive(Serialize, Deserialize)]
@@ -194,7 +203,7 @@ impl KeyAlarm {
             ),
             (None, None) => {
                 let delay = after(self.true_since, Some(times.delay), AlarmTimer::Delay);
-                let silence = after(self.last_record, times.silent, AlarmTimer::Silence);
+                let silence = times.silence_end(self.last_record).map(|time| (time, AlarmTimer::Silence));
                 let expiry = if is_idle { after(self.last_record, times.ttl, AlarmTimer::Expire) } else { None };
                 earlier(earlier(delay, silence), earlier(unlist.map(|time| (time, AlarmTimer::Unlist)), expiry))
             }

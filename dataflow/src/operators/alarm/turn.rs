@@ -224,9 +224,13 @@ impl AlarmTurn<'_> {
         self.apply_command(slot, AppliedCommand { action, by, now, at, issued: None }, index);
     }
 
-    /// Applies a command after the timers that have its time.
+    /// Applies a command after the timers that have its time. A historical one precedes the raise at the end of the history.
     fn apply_command(&mut self, slot: usize, command: AppliedCommand, index: usize) -> CommandOutcome {
-        self.fire_timers(slot, command.now.saturating_add(1), index);
+        if command.at.is_muted {
+            self.fire_timers(slot, command.now, AlarmTimer::Announce, index);
+        } else {
+            self.fire_timers(slot, command.now.saturating_add(1), AlarmTimer::FIRST, index);
+        }
         let (outcome, event) = self.keys.slots[slot].alarm.command(command, self.times);
         self.changed(slot, index, event);
         outcome
@@ -239,12 +243,13 @@ impl AlarmTurn<'_> {
             let index = self.progress.reaches(command.time).min(last);
             self.command(slot, command, index);
         }
-        self.fire_timers(slot, until, last);
+        self.fire_timers(slot, until, AlarmTimer::FIRST, last);
     }
 
-    fn fire_timers(&mut self, slot: usize, until: i64, last: usize) {
+    /// Fires the timers that precede one of the kind `kept` at `until`.
+    fn fire_timers(&mut self, slot: usize, until: i64, kept: AlarmTimer, last: usize) {
         let times = self.times;
-        while let Some((time, timer)) = self.keys.slots[slot].alarm.timer(times).filter(|(time, _)| *time < until) {
+        while let Some((time, timer)) = self.keys.slots[slot].alarm.timer(times).filter(|next| *next < (until, kept)) {
             // At the end of the history, `horizon` fires it without a later watermark.
             let index = self.progress.reaches(if self.ends_history(time) { time } else { time + 1 }).min(last);
             if timer == AlarmTimer::Reminder {

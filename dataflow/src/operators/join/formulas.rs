@@ -116,3 +116,13 @@ pub fn report_limits(chunk: &Chunk, table: &Rows, hits: &[u32], context: &Operat
         });
     }
 }
+
+impl Tuples {
+    /// Returns the time of a combination, which is that of its latest record.
+    #[inline]
+    pub fn time(&self, index: usize, sides: &[JoinSide]) -> i64 {
+        let times =
+            self.rows.iter().zip(sides).filter_map(|(rows, side)| Some(side.records.time[*rows.get(index)? as usize]));
+        times.fold(i64::MIN, i64::max)
+    }
+}

@@ -85,10 +85,12 @@ impl InputFilter {
         rows.select(&selected)
     }
 
-    /// Splits rows into on-time and late ones.
-    pub fn split(&self, rows: Rows, progress: &Progress) -> (Option<Rows>, Option<Rows>) {
-        let is_late = |row: usize| rows.time[row] < progress.before((rows.pos[row] >> phase::BITS) as usize);
-        if !(0..rows.len()).any(is_late) {
+    /// Splits rows into on-time ones, and those that are more than `grace` ns behind the watermark.
+    pub fn split(&self, rows: Rows, grace: i64, progress: &Progress) -> (Option<Rows>, Option<Rows>) {
+        let is_late = |row: usize| {
+            rows.time[row].saturating_add(grace) < progress.before((rows.pos[row] >> phase::BITS) as usize)
+        };
+        if progress.are_in_order(&rows) || !(0..rows.len()).any(is_late) {
             return (Some(rows), None);
         }
         let (late, timely): (Vec<u32>, Vec<u32>) = (0..rows.len() as u32).partition(|row| is_late(*row as usize));

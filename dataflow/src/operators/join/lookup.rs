@@ -8,6 +8,7 @@ use super::layout::{JoinLayout, LookupStep, combined};
 use super::side::JoinSide;
 use crate::batch::Chunk;
 use crate::interface::OperatorContext;
+use std::ops::RangeInclusive;
 
 /// The number of combinations per batch. The matches of a single record can exceed it.
 const BATCH_ROWS: usize = if cfg!(test) { 16 } else { 4096 };
@@ -19,6 +20,8 @@ pub const PREFETCHED: usize = 32;
 #[derive(Clone, Copy, Debug)]
 pub struct EnteringRecord {
     pub time: i64,
+    /// Its time, or the watermark if that is later. Records more than a window before it have expired.
+    pub horizon: i64,
     /// The position of its results.
     pub pos: u64,
     pub input: u32,
@@ -96,7 +99,8 @@ impl Lookups {
         if step.input == from {
             first.rows[from].push(entry.row);
         } else {
-            probe(sides, step, |_| entry.row as usize, entry, self.window, &mut first.rows[step.input]);
+            let times = entry.horizon.saturating_sub(self.window)..=entry.time.saturating_add(self.window);
+            probe(sides, step, |_| entry.row as usize, entry, times, &mut first.rows[step.input]);
         }
         let after = first.rows[step.input].len();
         if after > before {
@@ -148,7 +152,12 @@ impl Lookups {
             let step = &self.routes[route][level + 1].step;
             let of = |input: usize| tuples.rows[input][index] as usize;
             let entry = &entering.entries[tuples.entry[index] as usize];
-            probe(sides, step, of, entry, self.window, &mut next.rows[step.input]);
+            let joined = (0..inputs).filter(|input| *input != step.input && !tuples.rows[*input].is_empty());
+            let joined = joined.map(|input| sides[input].records.time[of(input)]);
+            let latest = joined.clone().fold(entry.horizon, i64::max);
+            let times =
+                latest.saturating_sub(self.window)..=joined.fold(entry.time, i64::min).saturating_add(self.window);
+            probe(sides, step, of, entry, times, &mut next.rows[step.input]);
             let after = next.rows[step.input].len();
             for input in (0..inputs).filter(|input| *input != step.input && !tuples.rows[*input].is_empty()) {
                 next.rows[input].resize(after, tuples.rows[input][index]);
@@ -167,7 +176,7 @@ impl Lookups {
 fn test(condition: &mut Formulas, tuples: Tuples, sides: &[JoinSide], entering: &EnteringChunk) -> Tuples {
     let entries = || tuples.entry.iter().map(|index| &entering.entries[*index as usize]);
     let pos = entries().map(|entry| entry.pos).collect();
-    let time = entries().map(|entry| entry.time).collect();
+    let time = (0..tuples.len()).map(|index| tuples.time(index, sides)).collect();
     let table = condition.table(sides, &tuples.rows, pos, time);
     let Some(kernel) = condition.kernels.first_mut() else { return tuples };
     let picked = kernel.select(&table);
@@ -180,22 +189,23 @@ fn probe_hash(sides: &[JoinSide], step: &LookupStep, of: impl Fn(usize) -> usize
     combined(step.keys.iter().map(|key| sides[key.of.0].records.hashes[key.of.1][of(key.of.0)]))
 }
 
-/// Appends the rows that match the inputs joined so far, oldest first. `of` returns the row of a joined input.
+/// Appends the rows at these times that match the inputs joined so far, in the order of their entry. `of` returns the row of a joined input.
 fn probe(
     sides: &[JoinSide],
     step: &LookupStep,
     of: impl Fn(usize) -> usize,
     entry: &EnteringRecord,
-    window: i64,
+    times: RangeInclusive<i64>,
     rows: &mut Vec<u32>,
 ) {
     let side = &sides[step.input];
-    let since = entry.time.saturating_sub(window);
+    let since = *times.start();
     let Some(index) = step.index else {
         let entered = |row: &usize| side.entered[*row] < entry.number;
         rows.extend((side.since(since)..side.entered.len()).take_while(entered).map(|row| row as u32));
         return;
     };
+    let oldest = since.saturating_sub(side.key_disorder.map_or(0, |disorder| disorder.behind));
     let first = rows.len();
     for row in side.walk(index, probe_hash(sides, step, &of)) {
         let at = row as usize;
@@ -203,12 +213,12 @@ fn probe(
             let (input, _, cell) = key.of;
             side.records.cells[key.cell].same(at, &sides[input].records.cells[cell], of(input))
         });
-        // Only the records of one key are certain to be in time order.
-        if side.records.time[at] < since {
-            if same {
-                break;
-            }
-        } else if same && side.entered[at] < entry.number {
+        let time = side.records.time[at];
+        // The records of other keys may be in any order.
+        if same && time < oldest {
+            break;
+        }
+        if same && times.contains(&time) && side.entered[at] < entry.number {
             rows.push(row);
         }
     }

@@ -6,7 +6,8 @@
 //! input 1 ─► filter ─┴► (waiting) ─┴► side 1                               ◄─┴─ lookups ─► conditions ─► rows
 //! ```
 //! Records enter in (time, arrival) order when the watermark reaches them, and are joined with earlier records. Each
-//! combination is therefore produced once, when its last record enters. A record expires when the watermark passes its
+//! combination is therefore produced once, when its last record enters. In a keyed join without `out_of_order`, a straggler
+//! enters when it arrives. A record expires when the watermark passes its
 //! time by more than the window, and on an outer side it is then emitted if unmatched. Work is done per chunk, but
 //! results depend only on per-record clocks, never on chunk boundaries.
 
@@ -38,7 +39,7 @@ use formulas::Tuples;
 use input_filter::{FilteredRows, InputFilter};
 use layout::JoinLayout;
 use lookup::{EnteringChunk, EnteringRecord, Lookups, PREFETCHED};
-use rarog_plan::plan::{self, JoinKind};
+use rarog_plan::plan::{self, JoinKind, RecordOrder};
 use reorder_buffer::{ReorderBuffer, WaitingRecord};
 use results::JoinResults;
 use side::JoinSide;
@@ -47,6 +48,7 @@ use std::sync::Arc;
 pub struct Join {
     layout: JoinLayout,
     window: i64,
+    order: RecordOrder,
     /// The window before an edit, until records have expired by the new one. Expired records have no tombstones.
     earlier_window: Option<i64>,
     /// For each input, whether it is an outer side that emits unmatched records.
@@ -83,6 +85,7 @@ impl Join {
             |input: usize| InputFilter::new(input, &join.conditions, &layout.inputs[input], kept[input], context);
         Join {
             window: join.window,
+            order: context.record_order(),
             earlier_window: None,
             arrival_order: context.arrival_order(),
             filters: (0..inputs).map(filter).collect(),
@@ -108,8 +111,9 @@ impl Join {
     ) -> Vec<EnteringRecord> {
         let mut passed = Vec::with_capacity(ports.len());
         let mut late = Vec::new();
+        let grace = if self.order == RecordOrder::Sorted { 0 } else { self.window };
         for ((input, rows), filter) in ports.into_iter().enumerate().zip(&mut self.filters) {
-            let (timely, late_rows) = rows.map_or((None, None), |rows| filter.split(rows, progress));
+            let (timely, late_rows) = rows.map_or((None, None), |rows| filter.split(rows, grace, progress));
             late.extend(late_rows.and_then(|rows| filter.late(chunk, rows, context)).map(|rows| (input, rows)));
             passed.push(timely.and_then(|rows| filter.pass(chunk, rows, context)));
         }
@@ -125,7 +129,8 @@ impl Join {
 
     /// Buffers new records. Returns those that the watermark has reached, in join order.
     fn arrive(&mut self, chunk: &Chunk, passed: &[Option<FilteredRows>], progress: &Progress) -> Vec<EnteringRecord> {
-        let w = progress.last();
+        let released = progress.for_records();
+        let w = released.last();
         let rows: Vec<Option<&Rows>> = passed.iter().map(|passed| Some(&passed.as_ref()?.rows)).collect();
         let order = self.arrival_order.order(&rows);
         let all = || passed.iter().enumerate().filter_map(|(input, passed)| Some((input, passed.as_ref()?)));
@@ -134,18 +139,18 @@ impl Join {
         let mut places = Vec::new();
         if self.waiting.len() == 0 && all().all(reached) {
             for (input, passed) in all() {
-                self.take(input, &order[input], passed, chunk.order(), &mut places);
+                let places_of = places_of(input, &order[input], passed, chunk.order(), released);
+                self.take(input, passed, places_of, &mut places);
             }
             // The records of each input are already sorted.
             places.sort();
         } else {
             for (input, passed) in all() {
-                let place = |row: u32| place(input, &order[input], passed, chunk.order(), row);
-                let picked: Vec<WaitingRecord> = passed.picked.iter().map(|row| place(*row)).collect();
+                let picked = places_of(input, &order[input], passed, chunk.order(), released);
                 self.waiting.push(input, &passed.new_records, &passed.picked, &picked);
             }
-            let (new_records, released) = self.waiting.release(w);
-            places = released;
+            let new_records;
+            (new_records, places) = self.waiting.release(w);
             let mut next: Vec<u32> = self.sides.iter().map(|side| side.records.len() as u32).collect();
             for (input, new_records) in new_records.iter().enumerate() {
                 let rows: Vec<u32> = (0..new_records.time.len() as u32).collect();
@@ -157,29 +162,32 @@ impl Join {
                 *next += 1;
             }
         }
-        let entries = places.iter().zip(self.entered..).map(|(place, number)| entry(place, number, chunk, progress));
-        entries.collect()
+        let entry = |(place, number): (&WaitingRecord, u64)| {
+            let time = self.sides[place.input as usize].records.time[place.row as usize];
+            let record = entry_index(place, chunk, released);
+            let horizon = if time < place.time { time.max(progress.before(record)) } else { time };
+            let pos = (record as u64) << phase::BITS | phase::FIRED;
+            EnteringRecord { time, horizon, pos, input: place.input, row: place.row, number }
+        };
+        places.iter().zip(self.entered..).map(entry).collect()
     }
 
     /// Appends records that all enter immediately, bypassing the reorder buffer.
     fn take(
         &mut self,
         input: usize,
-        order: &[u32],
         passed: &FilteredRows,
-        chunk: u64,
+        mut own: Vec<WaitingRecord>,
         places: &mut Vec<WaitingRecord>,
     ) {
-        let time = |row: &u32| passed.rows.time[*row as usize];
-        let mut sorted = std::borrow::Cow::Borrowed(&passed.picked);
-        if !passed.picked.is_sorted_by_key(time) {
-            sorted.to_mut().sort_by_key(time);
+        let mut rows = std::borrow::Cow::Borrowed(&passed.picked);
+        if !own.is_sorted_by_key(|place| place.time) {
+            own.sort_by_key(|place| place.time);
+            *rows.to_mut() = own.iter().map(|place| place.row).collect();
         }
         let first = self.sides[input].records.len() as u32;
-        self.sides[input].append(&passed.new_records, &sorted, self.is_outer[input]);
-        let numbered =
-            |(&row, number): (&u32, u32)| WaitingRecord { row: number, ..place(input, order, passed, chunk, row) };
-        places.extend(sorted.iter().zip(first..).map(numbered));
+        self.sides[input].append(&passed.new_records, &rows, self.is_outer[input]);
+        places.extend(own.into_iter().zip(first..).map(|(place, row)| WaitingRecord { row, ..place }));
     }
 
     /// Returns whether the matches of two entries may tie, and so must be numbered in one batch.
@@ -237,7 +245,8 @@ impl Join {
                 }
             };
             let has_expired = |time: i64| is_expired(time.saturating_add(self.window), w);
-            while let Some(row) = side.pop_returned(has_expired) {
+            side.key_disorder.take_if(|disorder| has_expired(disorder.until));
+            while let Some(row) = side.pop_unordered(has_expired) {
                 leave(side.records.time[row], row);
             }
             while let Some(&time) = side.records.time.get(side.front)
@@ -266,22 +275,32 @@ fn is_expired(end: i64, w: i64) -> bool {
     end < w || w == FOREVER
 }
 
-/// Returns the sort key of a row, given the arrival order of its input's rows in the chunk.
-fn place(input: usize, order: &[u32], passed: &FilteredRows, chunk: u64, row: u32) -> WaitingRecord {
-    let time = passed.rows.time[row as usize];
-    let pos = passed.rows.pos[row as usize];
-    WaitingRecord { time, chunk, pos, order: order[row as usize], row, input: input as u32 }
+/// Returns the sort keys of the rows that enter, given the arrival order of their input's rows in the chunk. A straggler has the
+/// time of the watermark at its arrival.
+fn places_of(
+    input: usize,
+    order: &[u32],
+    passed: &FilteredRows,
+    chunk: u64,
+    progress: &Progress,
+) -> Vec<WaitingRecord> {
+    let are_in_order = progress.are_in_order(&passed.rows);
+    let place = |&row: &u32| {
+        let pos = passed.rows.pos[row as usize];
+        let earliest = if are_in_order { NEVER } else { progress.before((pos >> phase::BITS) as usize) };
+        let time = passed.rows.time[row as usize].max(earliest);
+        WaitingRecord { time, chunk, pos, order: order[row as usize], row, input: input as u32 }
+    };
+    passed.picked.iter().map(place).collect()
 }
 
 /// A record enters after the record whose clock reaches its time, but not before its own arrival.
-fn entry(place: &WaitingRecord, number: u64, chunk: &Chunk, progress: &Progress) -> EnteringRecord {
+fn entry_index(place: &WaitingRecord, chunk: &Chunk, progress: &Progress) -> usize {
     let own = (place.chunk == chunk.order()).then_some((place.pos >> phase::BITS) as usize);
-    let index = match own {
+    match own {
         Some(own) if own >= progress.records() || progress.before(own + 1) >= place.time => own,
         _ => progress.reaches(place.time),
-    };
-    let pos = (index as u64) << phase::BITS | phase::FIRED;
-    EnteringRecord { time: place.time, pos, input: place.input, row: place.row, number }
+    }
 }
 
 impl Operator for Join {
@@ -316,8 +335,10 @@ impl Operator for Join {
             self.paused = Some((entries, first + entered));
             return matched;
         }
-        for (side, join_input) in self.sides.iter_mut().zip(&self.layout.inputs) {
-            side.sort_by_time(join_input);
+        if self.order == RecordOrder::Sorted {
+            for (side, join_input) in self.sides.iter_mut().zip(&self.layout.inputs) {
+                side.sort_by_time(join_input);
+            }
         }
         let mut parts = self.expire(chunk, progress, context);
         parts.splice(0..0, matched);

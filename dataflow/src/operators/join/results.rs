@@ -59,14 +59,14 @@ impl JoinResults {
         layout: &JoinLayout,
         entering: &EnteringChunk,
     ) -> Option<Rows> {
-        let rank = |entry: &u32| {
+        let rank = |(index, entry): (usize, &u32)| {
             let entry = &entering.entries[*entry as usize];
             let join_input = &layout.inputs[entry.input as usize];
             let records = &sides[entry.input as usize].records;
             let row = entry.row as usize;
-            (entry.pos, entry.time, records.began[row].rank(join_input.key_hash(records, row)))
+            (entry.pos, found.time(index, sides), records.began[row].rank(join_input.key_hash(records, row)))
         };
-        let mut places: Vec<(u64, i64, ResultRank)> = found.entry.iter().map(rank).collect();
+        let mut places: Vec<(u64, i64, ResultRank)> = found.entry.iter().enumerate().map(rank).collect();
         let mut found = found;
         if !(1..places.len()).all(|at| (places[at - 1], found.entry[at - 1]) <= (places[at], found.entry[at])) {
             let mut order: Vec<u32> = (0..places.len() as u32).collect();

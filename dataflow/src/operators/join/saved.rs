@@ -161,8 +161,7 @@ impl Join {
         context: &OperatorContext,
     ) -> Result<(), SnapshotError> {
         let (saved, earlier_window): (Vec<Vec<SavedSource>>, Option<i64>) = from.common()?;
-        let w = from.clock.watermark;
-        self.watermark = w;
+        self.watermark = from.clock.watermark;
         if saved.len() != self.sides.len() {
             return Err(SnapshotError::Incompatible(format!(
                 "it joins {} inputs, not {}",
@@ -183,7 +182,7 @@ impl Join {
             realign(&mut part.records, &saved[input], &current[input], join_input)?;
             match part.places {
                 Some(places) if places.len() == part.records.len() => {
-                    let rows = (0..places.len() as u32).filter(|row| places[*row as usize].time > w);
+                    let rows = (0..places.len() as u32).filter(|row| places[*row as usize].time > from.clock.records);
                     let rows: Vec<u32> = rows.collect();
                     let places = rows.iter().map(|row| places[*row as usize]).collect();
                     waiting.push(WaitingPart { input, records: part.records.pick(&rows), places });
@@ -283,8 +282,9 @@ impl KeyedState for Join {
             for of_key in held.chunk_by(|one, other| one.0 == other.0) {
                 let rows: Vec<u32> = of_key.iter().map(|(_, row)| *row).collect();
                 // Only the expiry of an unmatched record has a result. Otherwise the key is loaded once, to be removed.
-                let unmatched = rows.iter().find(|row| side.matched.get(**row as usize) == Some(&false));
-                let due = unmatched.or(rows.last()).map(|row| i128::from(end(*row)) + 1);
+                let unmatched = rows.iter().filter(|row| side.matched.get(**row as usize) == Some(&false));
+                let due = unmatched.map(|row| end(*row)).min().or_else(|| rows.iter().map(|row| end(*row)).max());
+                let due = due.map(|end| i128::from(end) + 1);
                 into.push(of_key[0].0, KeyFacts::new(due, rows.len()), &self.saved_rows(input, &rows));
             }
         }

@@ -1,4 +1,4 @@
-//! One side of a join: its records in time order, and hash indexes over those that can match.
+//! One side of a join: its records in the order of their entry, and hash indexes over those that can match.
 
 use super::capacity::{retain, trim};
 use super::chains::Chains;
@@ -37,12 +37,24 @@ pub struct JoinSide {
     is_unsorted: bool,
     /// Whether any record has been left out of the indexes.
     has_null_keys: bool,
-    /// The times and rows of the unmatched records of an outer side that have returned from the disk. They follow later
-    /// records, so `front` would reach them too late.
-    returned: BinaryHeap<Reverse<(i64, u32)>>,
+    /// The highest time of the records that have entered.
+    latest: Option<i64>,
+    /// The times and rows of the unmatched records of an outer side that follow later records, so that `front` would reach
+    /// them too late. They are stragglers, or have returned from the disk.
+    unordered: BinaryHeap<Reverse<(i64, u32)>>,
+    /// Set while a record is behind one of its own key.
+    pub key_disorder: Option<KeyDisorder>,
 }
 
-heap_size!(JoinSide { records, entered, matched, indexes, returned });
+#[derive(Clone, Copy, Default)]
+pub struct KeyDisorder {
+    /// By how many ns at most.
+    pub behind: i64,
+    /// The highest time that such a record is behind.
+    pub until: i64,
+}
+
+heap_size!(JoinSide { records, entered, matched, indexes, unordered });
 
 impl JoinSide {
     pub fn new(join_input: &JoinInput) -> JoinSide {
@@ -66,19 +78,14 @@ impl JoinSide {
 
     /// Appends saved records of keys that it lacks, in time order. Only an outer side has `matched`.
     pub fn append_saved(&mut self, records: &NewRecords, matched: Option<Vec<bool>>) {
-        let first = self.records.len();
         self.records.append(records, &(0..records.time.len() as u32).collect::<Vec<_>>());
         self.matched.extend(matched.into_iter().flatten());
-        if first > self.front {
-            let unmatched = (first..self.matched.len()).filter(|row| !self.matched[*row]);
-            self.returned.extend(unmatched.map(|row| Reverse((self.records.time[row], row as u32))));
-        }
     }
 
     /// Returns the next record that has expired, has not matched, and is not at the front.
-    pub fn pop_returned(&mut self, is_expired: impl Fn(i64) -> bool) -> Option<usize> {
-        while self.returned.peek().is_some_and(|Reverse((time, _))| is_expired(*time)) {
-            let Reverse((_, row)) = self.returned.pop()?;
+    pub fn pop_unordered(&mut self, is_expired: impl Fn(i64) -> bool) -> Option<usize> {
+        while self.unordered.peek().is_some_and(|Reverse((time, _))| is_expired(*time)) {
+            let Reverse((_, row)) = self.unordered.pop()?;
             if !std::mem::replace(&mut self.matched[row as usize], true) {
                 return Some(row as usize);
             }
@@ -115,7 +122,7 @@ impl JoinSide {
             retain(&mut self.matched, &kept);
         }
         let moved = |Reverse((time, row))| Some(Reverse((time, kept.binary_search(&row).ok()? as u32)));
-        self.returned = std::mem::take(&mut self.returned).into_iter().filter_map(moved).collect();
+        self.unordered = std::mem::take(&mut self.unordered).into_iter().filter_map(moved).collect();
         self.front = 0;
         for index in 0..self.indexes.len() {
             self.build(join_input, index, self.entered.len());
@@ -154,6 +161,12 @@ impl JoinSide {
     pub fn enter(&mut self, join_input: &JoinInput, number: u64) {
         let row = self.entered.len();
         self.entered.push(number);
+        let time = self.records.time[row];
+        if self.latest > Some(time) {
+            self.note_straggler(join_input, row);
+        } else {
+            self.latest = Some(time);
+        }
         for index in 0..self.indexes.len() {
             if self.indexes[index].is_full() {
                 self.build(join_input, index, row);
@@ -163,6 +176,24 @@ impl JoinSide {
                 self.has_null_keys = true;
             }
             self.indexes[index].push(hash);
+        }
+    }
+
+    #[inline(never)]
+    fn note_straggler(&mut self, join_input: &JoinInput, row: usize) {
+        let time = self.records.time[row];
+        if self.matched.get(row) == Some(&false) {
+            self.unordered.push(Reverse((time, row as u32)));
+        }
+        for index in 0..self.indexes.len() {
+            let Some(hash) = join_input.index_hash(&self.records, index, row) else { continue };
+            let known = self.key_disorder.unwrap_or(KeyDisorder { behind: 0, until: time });
+            let earlier = self.walk(index, hash).map(|row| self.records.time[row as usize]);
+            let newest = earlier.take_while(|other| other.saturating_add(known.behind) > time).max();
+            if let Some(newest) = newest.filter(|newest| *newest > time) {
+                let behind = known.behind.max(newest.saturating_sub(time));
+                self.key_disorder = Some(KeyDisorder { behind, until: known.until.max(newest) });
+            }
         }
     }
 
@@ -238,7 +269,7 @@ impl JoinSide {
         trim(&mut self.matched, matched);
         self.changed.trim(left);
         let moved = |Reverse((time, row)): Reverse<(i64, u32)>| Some(Reverse((time, row.checked_sub(left as u32)?)));
-        self.returned = std::mem::take(&mut self.returned).into_iter().filter_map(moved).collect();
+        self.unordered = std::mem::take(&mut self.unordered).into_iter().filter_map(moved).collect();
         self.matched_since.retain_mut(|row| {
             let is_left = (*row as usize) < left;
             *row = row.saturating_sub(left as u32);

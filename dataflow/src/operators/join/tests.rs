@@ -82,7 +82,7 @@ fn plan(case: &Case, merged: bool) -> Plan {
     let stream = |name: &str, node| Stream {
         name: name.into(),
         node,
-        clock: vec![ClockTerm { input: None, delay: case.out_of_order }],
+        clock: vec![ClockTerm { input: None, delay: case.out_of_order, is_explicit: true }],
         used: true,
         span: Default::default(),
     };

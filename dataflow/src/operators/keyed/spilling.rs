@@ -98,7 +98,7 @@ fn unreadable(error: ReadError) -> SnapshotError {
 }
 
 fn clock_after(progress: &Progress) -> RestoredClock {
-    RestoredClock { watermark: progress.last(), gaps: progress.gaps.clone() }
+    RestoredClock { watermark: progress.last(), records: progress.for_records().last(), gaps: progress.gaps.clone() }
 }
 
 /// Passes the entries that a part has in the reader's bins to `take`, those of some keys at a time.
@@ -243,7 +243,7 @@ impl SpilledKeys {
                 (hashes, next.map(KeyVisit::All))
             }
             KeyVisit::Due => {
-                let hashes = self.cache.pop_due(progress.last(), count, context)?;
+                let hashes = self.cache.pop_due(progress.for_records().last(), count, context)?;
                 let is_full = hashes.len() == count;
                 (hashes, is_full.then_some(KeyVisit::Due))
             }
@@ -272,7 +272,7 @@ impl SpilledKeys {
             context.cold_keys.set(0);
             run_to_end(&mut *other, chunk, progress, context);
             let before = std::mem::replace(&mut self.cache.clock, clock_after(progress));
-            self.cache.with(&mut *other, context).store(&cold, progress.last().saturating_add(1))?;
+            self.cache.with(&mut *other, context).store(&cold, progress.for_records().last().saturating_add(1))?;
             self.cache.clock = before;
         }
         Ok(rest)

@@ -13,11 +13,7 @@ use crate::state::time::NEVER;
 /// counts as one of a leading `not`.
 pub fn without_history(dropped: &SavedWatermark) -> OperatorState {
     let mut state = SnapshotWriter::of_common();
-    state.common(&Some(SavedClock {
-        watermark: SavedWatermark::at(NEVER),
-        lookups: None,
-        outages: Outages::default(),
-    }));
+    state.common(&Some(SavedClock::without_tolerance(SavedWatermark::at(NEVER), None, Outages::default())));
     state.common(&SavedSequence { history_lost: Some(dropped.highest_clock()), ..SavedSequence::default() });
     OperatorState::of(vec![state])
 }

@@ -14,7 +14,7 @@ use super::trends::TrendDetector;
 use super::waited::WaitedRecords;
 use super::waits::WaitQueue;
 use super::{aggregate, overlaps, reached};
-use crate::batch::{Chunk, RecordCause, Rows};
+use crate::batch::{Chunk, RecordCause, Rows, phase};
 use crate::clock::Progress;
 use crate::interface::OperatorContext;
 use crate::observe::trace::{RunEnd, TracePoint};
@@ -24,7 +24,7 @@ use crate::state::expiring_keys::ExpiringKeys;
 use crate::state::gaps::Gaps;
 use crate::state::heap_size::{HeapSize, heap_size, without_heap};
 use crate::state::time::FOREVER;
-use rarog_plan::plan::{Element, Sequence, SequenceEvent};
+use rarog_plan::plan::{Element, OrderKey, RecordOrder, Sequence, SequenceEvent};
 use std::cmp::Reverse;
 use std::collections::{BinaryHeap, VecDeque};
 use std::sync::Arc;
@@ -51,7 +51,18 @@ impl IncomingRecord<'_> {
 
     /// Position of its matches.
     pub fn pos(&self) -> u64 {
-        reached(self.progress, self.time(), self.own)
+        reached(self.progress.for_records(), self.time(), self.own)
+    }
+
+    /// Returns the watermark at which the record is taken, as far as it is `due`.
+    #[inline]
+    fn watermark(&self, due: i64) -> i64 {
+        if std::ptr::eq(self.progress, self.progress.for_records()) {
+            return due;
+        }
+        let record = (self.pos() >> phase::BITS) as usize;
+        let is_last = record >= self.progress.records();
+        due.min(if is_last { self.progress.after_chunk() } else { self.progress.before(record + 1) })
     }
 
     /// Returns its [short](crate::batch::RecordCause::short) cause, or 0.
@@ -110,8 +121,13 @@ pub struct SequenceDetector {
     pub(super) interpreter: SequenceInterpreter,
     /// In order of time.
     deadlines: VecDeque<Deadline>,
-    /// Those of runs that have returned from the disk. They move to `deadlines` in the batch in which they are due.
-    restored_deadlines: BinaryHeap<Reverse<Deadline>>,
+    /// Those of runs that have returned from the disk, or that a straggler has opened. They move to `deadlines` in the batch
+    /// in which they are due.
+    unordered_deadlines: BinaryHeap<Reverse<Deadline>>,
+    /// The time up to which they have moved.
+    merged_until: i64,
+    /// Set if it takes stragglers.
+    pub(super) order_key: Option<OrderKey>,
     pub(super) waits: WaitQueue,
     /// Numbers runs as they are created, and matches as they are reported.
     pub(super) moment: u64,
@@ -152,7 +168,7 @@ pub struct SequenceDetector {
 }
 
 without_heap!(Deadline);
-heap_size!(SequenceDetector { store, deadlines, restored_deadlines, waits, waited, absences, trends, forecaster });
+heap_size!(SequenceDetector { store, deadlines, unordered_deadlines, waits, waited, absences, trends, forecaster });
 
 impl SequenceDetector {
     pub fn new(sequence: &Sequence, automaton: Arc<Automaton>, context: &OperatorContext) -> SequenceDetector {
@@ -172,12 +188,17 @@ impl SequenceDetector {
         let buffer = CaptureBuffer::new(&shapes.collect::<Vec<_>>());
         let layouts = (0..context.node().inputs.len()).map(|port| context.input_layout(port).clone()).collect();
         let interpreter = || context.evaluator();
+        let order_key = if context.record_order() == RecordOrder::Sorted { None } else { sequence.order_key() };
+        // A straggler can be behind by the time limit, and looks back as far again.
+        let history = |within: i64| within.saturating_mul(if order_key.is_some() { 2 } else { 1 }).saturating_add(1);
         SequenceDetector {
             store: RunStore::new(buffer, automaton.signatures.len(), interpreter(), layouts),
             items: MatchItems::new(sequence, context),
             interpreter: interpreter(),
             deadlines: VecDeque::new(),
-            restored_deadlines: BinaryHeap::new(),
+            unordered_deadlines: BinaryHeap::new(),
+            merged_until: FOREVER,
+            order_key,
             waits: WaitQueue::new(),
             moment: 0,
             event: 0,
@@ -192,7 +213,7 @@ impl SequenceDetector {
             holders: Vec::new(),
             compared: Vec::new(),
             waited: WaitedRecords::default(),
-            absences: automaton.absence_slot.map(|_| ExpiringKeys::new(sequence.within.map(|of| of.saturating_add(1)))),
+            absences: automaton.absence_slot.map(|_| ExpiringKeys::new(sequence.within.map(history))),
             history_lost: None,
             gaps: Gaps::default(),
             trace: context.tracer().map(|tracer| Box::new(RunTrace::new(sequence, tracer))),
@@ -243,11 +264,18 @@ impl SequenceDetector {
         })
     }
 
-    /// Processes the next record.
-    pub fn take(&mut self, incoming: &IncomingRecord, chunk: &Chunk, context: &OperatorContext) {
-        let is_due = self.deadlines.front().is_some_and(|first| first.time <= incoming.time());
+    /// Processes the next record, which is `due` at its time, or later if it is a straggler.
+    pub fn take(&mut self, incoming: &IncomingRecord, due: i64, chunk: &Chunk, context: &OperatorContext) {
+        let watermark = incoming.watermark(due);
+        let is_due = self.deadlines.front().is_some_and(|first| first.time <= watermark);
         if is_due || self.trends.is_some() || !self.waits.is_empty() {
-            self.expire(incoming.time(), incoming.progress, context);
+            self.expire(watermark, incoming.progress, context);
+        }
+        if incoming.time() < due && self.is_late(incoming, watermark) {
+            return context.late(incoming.batch.port, &incoming.batch.rows, incoming.row);
+        }
+        if incoming.time() > watermark && self.has_deadline_before(incoming.time()) {
+            self.expire_own_runs(incoming, context);
         }
         self.event += 1;
         if self.trace.is_some() {
@@ -265,6 +293,11 @@ impl SequenceDetector {
         if context.should_pause(self.items.weight()) {
             context.pause(Cut::at(incoming.pos(), incoming.time()));
         }
+    }
+
+    fn has_deadline_before(&self, time: i64) -> bool {
+        let unordered = self.unordered_deadlines.peek().map(|Reverse(first)| first);
+        self.deadlines.front().into_iter().chain(unordered).any(|first| first.time < time)
     }
 
     #[inline]
@@ -293,6 +326,7 @@ impl SequenceDetector {
             partition = self.begin(partition, incoming, context);
         }
         if let Some(partition) = partition {
+            self.store.runs.reach(partition, incoming.time());
             self.prune(partition, context);
         }
         if self.absences.is_some() {
@@ -366,14 +400,15 @@ impl SequenceDetector {
         });
     }
 
-    /// Orders the deadlines of restored runs that are not after `time` among the others.
+    /// Orders the deadlines that are not after `time` among the others.
     pub(super) fn merge_deadlines(&mut self, time: i64) {
+        self.merged_until = time;
         let mut due = Vec::new();
         if self.deadlines.is_empty() && time == FOREVER {
-            due.extend(std::mem::take(&mut self.restored_deadlines).into_iter().map(|Reverse(deadline)| deadline));
+            due.extend(std::mem::take(&mut self.unordered_deadlines).into_iter().map(|Reverse(deadline)| deadline));
         }
-        while self.restored_deadlines.peek().is_some_and(|Reverse(first)| first.time <= time) {
-            due.extend(self.restored_deadlines.pop().map(|Reverse(first)| first));
+        while self.unordered_deadlines.peek().is_some_and(|Reverse(first)| first.time <= time) {
+            due.extend(self.unordered_deadlines.pop().map(|Reverse(first)| first));
         }
         let Some(last) = due.iter().map(|deadline| deadline.time).max() else { return };
         let earlier = self.deadlines.partition_point(|deadline| deadline.time <= last);
@@ -393,7 +428,7 @@ impl SequenceDetector {
 
     /// Adds the deadline of a restored run.
     pub(super) fn add_deadline(&mut self, run: u32) {
-        self.restored_deadlines.extend(self.deadline(run).map(Reverse));
+        self.unordered_deadlines.extend(self.deadline(run).map(Reverse));
     }
 
     /// Drops the deadlines and waits of runs that have ended.
@@ -407,23 +442,24 @@ impl SequenceDetector {
             }
         };
         self.deadlines.retain(is_needed);
-        self.restored_deadlines.retain(|Reverse(deadline)| is_needed(deadline));
+        self.unordered_deadlines.retain(|Reverse(deadline)| is_needed(deadline));
         self.waits.retain(|Reverse(end)| end.is_open(runs));
     }
 
     /// Returns the memory of the deadlines and waits.
     pub(super) fn deadline_bytes(&self) -> usize {
-        self.deadlines.heap_bytes() + self.restored_deadlines.heap_bytes() + self.waits.heap_bytes()
+        self.deadlines.heap_bytes() + self.unordered_deadlines.heap_bytes() + self.waits.heap_bytes()
     }
 
     /// Adds the deadline of a new run.
     pub(super) fn set_deadline(&mut self, run: u32) {
         let Some(deadline) = self.deadline(run) else { return };
-        // It is the latest, except for runs from merged replicas that were further ahead in time.
-        let later = self.deadlines.iter().rev().take_while(|other| other.time > deadline.time).count();
-        match later {
-            0 => self.deadlines.push_back(deadline),
-            _ => self.deadlines.insert(self.deadlines.len() - later, deadline),
+        if self.deadlines.back().is_none_or(|last| last.time <= deadline.time) {
+            self.deadlines.push_back(deadline);
+        } else if deadline.time > self.merged_until {
+            self.unordered_deadlines.push(Reverse(deadline));
+        } else {
+            self.deadlines.insert(self.deadlines.partition_point(|other| other.time <= deadline.time), deadline);
         }
     }
 
@@ -504,7 +540,7 @@ impl SequenceDetector {
         }
     }
 
-    fn end_at_deadline(&mut self, run: u32, time: i64, progress: &Progress, context: &OperatorContext) {
+    pub(super) fn end_at_deadline(&mut self, run: u32, time: i64, progress: &Progress, context: &OperatorContext) {
         let partition = self.store.runs.get(run).partition;
         self.store.runs.touch(partition);
         let at = self.store.runs.get(run);

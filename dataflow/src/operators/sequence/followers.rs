@@ -194,6 +194,11 @@ impl RunStore {
         if a.state != b.state || a.filled != b.filled || a.key.is_some() || b.key.is_some() {
             return false;
         }
+        // The runs of a leader expire in their order.
+        let youngest = if a.followers.1 == NONE { a } else { self.runs.get(a.followers.1) };
+        if youngest.start > b.start {
+            return false;
+        }
         let of_a = self.runs.chains(leader);
         let of_b = self.runs.chains(run);
         let buffer = &self.buffer;

@@ -5,7 +5,8 @@
 //!            filters, keys and lookups of whole batches             │ runs, captures, deadlines
 //!                                                                   └ Automaton: what a state waits for
 //! ```
-//! Invariant: records are processed in (time, arrival) order, and only after the watermark `w` has reached them.
+//! Invariant: records are processed in (time, arrival) order, and only after the watermark `w` has reached them. A
+//! [straggler](stragglers) is processed when it arrives.
 //! Results therefore depend only on clocks and record positions, not on batching or the number of peers.
 
 pub(crate) mod absences;
@@ -38,6 +39,7 @@ pub(crate) mod runs;
 pub(crate) mod saved;
 mod skip;
 mod store;
+mod stragglers;
 #[cfg(test)]
 mod tests;
 mod tracing;
@@ -69,7 +71,7 @@ pub struct Sequence {
     queue: RecordQueue,
     detector: SequenceDetector,
     look_ahead: LookAhead,
-    /// The watermark after the last chunk.
+    /// The time up to which it had taken records after the last chunk.
     watermark: i64,
     /// The canonical port for each port. A node can be read twice, but its records are processed once.
     same: Vec<usize>,
@@ -126,9 +128,10 @@ impl Sequence {
 
     /// Processes, in order, the records that the watermark reaches in this batch, until the sequence pauses.
     fn take(&mut self, batches: &[EventBatch], chunk: &Chunk, progress: &Progress, context: &OperatorContext) {
-        let entries = self.queue.entries(batches);
+        let released = progress.for_records();
+        let entries = self.queue.entries(batches, self.detector.order_key.map(|_| released));
         let automaton = &*self.detector.automaton.clone();
-        let w = progress.last();
+        let w = released.last();
         let mut next = 0;
         let mut seen = 0;
         let own = |batch: &EventBatch, row: usize| {
@@ -143,7 +146,7 @@ impl Sequence {
                 if let Some(batch) = self.queue.kept(taken.batch) {
                     let incoming =
                         IncomingRecord { automaton, batch, row: taken.row, progress, own: own(batch, taken.row) };
-                    self.detector.take(&incoming, chunk, context);
+                    self.detector.take(&incoming, taken.due, chunk, context);
                 }
                 self.queue.release(taken.batch);
                 continue;
@@ -152,7 +155,7 @@ impl Sequence {
             let batch = &batches[entry.batch()];
             let row = entry.row();
             let incoming = IncomingRecord { automaton, batch, row, progress, own: own(batch, row) };
-            self.detector.take(&incoming, chunk, context);
+            self.detector.take(&incoming, entry.time(), chunk, context);
             next += 1;
         }
         if next < entries.len() {
@@ -187,7 +190,7 @@ impl Operator for Sequence {
     fn restore(&mut self, from: &SnapshotReader<'_>, context: &OperatorContext) -> Result<(), SnapshotError> {
         let saved::SavedSequence { columns, history_lost } = from.common()?;
         self.detector.history_lost = history_lost;
-        self.watermark = from.clock.watermark;
+        self.watermark = from.clock.records;
         if let Some(before) = from.edit().and_then(StateEdit::earlier_expiry) {
             self.detector.extend_absences(before, self.watermark);
         }
@@ -216,9 +219,10 @@ impl Operator for Sequence {
         let records = ports.iter().flatten().map(Rows::len).sum();
         for (port, rows) in ports.into_iter().enumerate() {
             let Some(rows) = rows.filter(|_| self.same[port] == port) else { continue };
-            let Some(rows) = context.narrow(port, chunk, rows, Some(progress)) else { continue };
+            let strict = if self.detector.order_key.is_none() { Some(progress) } else { None };
+            let Some(rows) = context.narrow(port, chunk, rows, strict) else { continue };
             context.output.fit(&rows);
-            batches.extend(self.queue.batch(port, rows, chunk, progress, context));
+            batches.extend(self.queue.batch(port, rows, chunk, strict, context));
         }
         self.queue.place(&mut batches);
         if let Some(arrival) = chunk.waited_arrival() {
@@ -232,8 +236,8 @@ impl Operator for Sequence {
             return self.detector.rows(context);
         }
         self.detector.expire(progress.last(), progress, context);
-        self.watermark = progress.settled();
-        self.detector.expire_keys(self.watermark, records);
+        self.watermark = progress.for_records().settled();
+        self.detector.expire_keys(progress.settled(), records);
         self.detector.waited.pass(self.watermark);
         self.ended |= progress.end;
         let matches = self.detector.rows(context);

@@ -10,7 +10,7 @@
 
 use super::automaton::Automaton;
 use crate::batch::whole::Whole;
-use crate::batch::{Chunk, Rows};
+use crate::batch::{Chunk, Rows, phase};
 use crate::clock::Progress;
 use crate::column::Column;
 use crate::interface::{KeyEvaluator, OperatorContext};
@@ -59,6 +59,7 @@ pub struct RestoredBatch {
 /// A queue entry. The field order defines the processing order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct QueuedRecord {
+    /// Its event time, or for a straggler the watermark at its arrival.
     time: i64,
     pos: u64,
     place: u32,
@@ -159,16 +160,16 @@ impl RecordQueue {
         RecordQueue { ports, arrival_order, strict, waiting, kept, free }
     }
 
-    /// Evaluates the rows of a port, after removing and reporting late ones.
+    /// Evaluates the rows of a port, after removing and reporting those that are behind `strict`.
     pub fn batch(
         &mut self,
         port: usize,
         rows: Rows,
         chunk: &Chunk,
-        progress: &Progress,
+        strict: Option<&Progress>,
         context: &OperatorContext,
     ) -> Option<EventBatch> {
-        let late = progress.late_rows(&rows);
+        let late = strict.map(|progress| progress.late_rows(&rows)).unwrap_or_default();
         for row in &late {
             context.late(port, &rows, *row as usize);
         }
@@ -258,7 +259,7 @@ impl RecordQueue {
             kernel.limit_hits();
         }
         let batches = std::slice::from_ref(&batch);
-        let entries = self.entries(batches);
+        let entries = self.entries(batches, None);
         let deferred = self.defer(batches, &entries, written);
         self.waiting.extend(deferred);
         batch
@@ -295,8 +296,8 @@ impl RecordQueue {
         }
     }
 
-    /// The records of the batches of one chunk, in order.
-    pub fn entries(&self, batches: &[EventBatch]) -> Vec<QueuedRecord> {
+    /// The records of the batches of one chunk, in order. Those that are behind `progress` count at their arrival.
+    pub fn entries(&self, batches: &[EventBatch], progress: Option<&Progress>) -> Vec<QueuedRecord> {
         let mut entries = Vec::with_capacity(batches.iter().map(|batch| batch.rows.len()).sum());
         for (index, batch) in batches.iter().enumerate() {
             let taken = |row: &usize| self.strict || batch.masks[*row] != 0;
@@ -309,7 +310,13 @@ impl RecordQueue {
                 batch: index as u32,
                 row: row as u32,
             };
+            let first = entries.len();
             entries.extend((0..batch.rows.len()).filter(taken).map(entry));
+            if let Some(progress) = progress.filter(|progress| !progress.are_in_order(&batch.rows)) {
+                for entry in &mut entries[first..] {
+                    entry.time = entry.time.max(progress.before((entry.pos >> phase::BITS) as usize));
+                }
+            }
         }
         if !entries.is_sorted() {
             // Each batch is mostly in order: a stable sort finds its runs and merges them.
@@ -326,7 +333,7 @@ impl RecordQueue {
             return None;
         }
         self.waiting.pop_front();
-        Some(ReleasedRecord { batch: first.batch as usize, row: first.row as usize })
+        Some(ReleasedRecord { batch: first.batch as usize, row: first.row as usize, due: first.time })
     }
 
     pub fn kept(&self, batch: usize) -> Option<&EventBatch> {
@@ -390,6 +397,7 @@ impl RecordQueue {
 pub struct ReleasedRecord {
     pub batch: usize,
     pub row: usize,
+    pub due: i64,
 }
 
 impl QueuedRecord {

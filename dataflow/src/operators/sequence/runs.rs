@@ -65,6 +65,8 @@ pub struct RunPartition {
     pub captured: u32,
     /// Whether its runs are also indexed under the lazy signatures.
     pub is_large: bool,
+    /// An upper bound on [`Run::last`] of its runs.
+    pub latest: i64,
     oldest: u32,
     newest: u32,
     pub reported: Option<Box<ReportedMatches>>,
@@ -252,6 +254,27 @@ impl Runs {
         self.by_key.find(hash, same).copied()
     }
 
+    /// Returns whether a run of a partition has moved on after `time`.
+    pub fn has_record_after(&mut self, partition: u32, time: i64) -> bool {
+        let RunPartition { latest, newest, .. } = *self.partition(partition);
+        if latest <= time || newest == NONE {
+            return false;
+        }
+        if self.get(newest).last > time {
+            return true;
+        }
+        let latest = self.of_partition(partition).map(|run| self.get(run).last).fold(i64::MIN, i64::max);
+        self.partition_mut(partition).latest = latest;
+        latest > time
+    }
+
+    /// Notes that a run of a partition may have moved on at `time`.
+    #[inline]
+    pub fn reach(&mut self, partition: u32, time: i64) {
+        let latest = &mut self.partition_mut(partition).latest;
+        *latest = time.max(*latest);
+    }
+
     /// The partitions of all keys with this hash.
     pub fn partitions_with(&self, hash: u64) -> impl Iterator<Item = u32> {
         self.by_key.iter_hash(hash).copied().filter(move |partition| self.partition(*partition).hash == hash)
@@ -297,6 +320,7 @@ impl Runs {
             runs: 0,
             captured: 0,
             is_large: false,
+            latest: i64::MAX,
             oldest: NONE,
             newest: NONE,
             reported: None,

@@ -76,6 +76,7 @@ impl SequenceDetector {
         let Some((wait, _)) = self.wait_of(run) else { return };
         let Run { partition, last, .. } = *self.store.runs.get(run);
         self.store.runs.touch(partition);
+        self.store.runs.reach(partition, time);
         self.consumed = 0;
         if let Some(trace) = &mut self.trace {
             trace.cause = (None, time);

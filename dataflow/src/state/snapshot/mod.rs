@@ -36,7 +36,7 @@ use std::borrow::Cow;
 use std::collections::HashSet;
 
 /// The version of the state that operators write and read. Earlier ones are converted in `migrate`.
-pub const STATE_VERSION: u32 = 5;
+pub const STATE_VERSION: u32 = 6;
 
 /// Takes one entry of an earlier version from the front of the input, and appends it in the current version.
 pub(crate) type EntryConversion<'c> = dyn Fn(&mut &[u8], &mut Vec<u8>) -> Result<(), SnapshotError> + 'c;

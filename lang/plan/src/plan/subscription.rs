@@ -59,9 +59,9 @@ pub struct Subscription {
     pub multiline_timeout: Option<i64>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub repeated_hour: Option<RepeatedHour>,
-    /// `on_disconnect: "gap"`
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub disconnect_is_gap: bool,
+    /// Whether `on_disconnect:` is `"gap"`, if it is given.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub disconnect_is_gap: Option<bool>,
     /// `partitioned_by:`, a field each of whose values is in only one partition or topic filter.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub partitioned_by: Option<Arc<str>>,

@@ -67,7 +67,7 @@ pub(super) struct Chain<'c, 'a> {
     pub window: Option<OpenWindow>,
     pub partition: Option<PartitionClause>,
     /// `.watermark(out_of_order:, idle:)`
-    pub out_of_order: i64,
+    pub out_of_order: Option<i64>,
     pub idle: Option<i64>,
     /// `.watermark(per:)`
     pub per: Option<KeyClause>,
@@ -211,7 +211,7 @@ impl<'c, 'a> Chain<'c, 'a> {
             stage: ChainStage::Before,
             window: None,
             partition: None,
-            out_of_order: 0,
+            out_of_order: None,
             idle: None,
             per: None,
             allowed_lateness: None,

@@ -135,9 +135,11 @@ fn empty_stream(ast: &StreamDecl) -> plan::Stream {
     plan::Stream { name: ast.name.name.clone(), node: 0, clock: Vec::new(), used: false, span: ast.name.span }
 }
 
-/// Delays a watermark by another `by` ns.
-fn delayed(clock: Vec<ClockTerm>, by: i64) -> Vec<ClockTerm> {
-    clock.into_iter().map(|term| ClockTerm { delay: term.delay.saturating_add(by), ..term }).collect()
+/// Delays a watermark by a stream's `out_of_order`, in ns.
+fn delayed(clock: Vec<ClockTerm>, out_of_order: Option<i64>) -> Vec<ClockTerm> {
+    let Some(by) = out_of_order else { return clock };
+    let delayed = |term: ClockTerm| ClockTerm { delay: term.delay.saturating_add(by), is_explicit: true, ..term };
+    clock.into_iter().map(delayed).collect()
 }
 
 fn id(index: usize) -> u32 {

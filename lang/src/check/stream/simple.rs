@@ -195,7 +195,7 @@ impl Chain<'_, '_> {
             );
         }
         if let Some(value) = bound.args[0].or(bound.args[3]) {
-            self.out_of_order = self.expressions.duration_or_zero("out_of_order", &value.value).unwrap_or(0);
+            self.out_of_order = self.expressions.duration_or_zero("out_of_order", &value.value);
         }
         if let Some(value) = bound.args[1] {
             self.idle = self.expressions.duration_or_zero("idle", &value.value);

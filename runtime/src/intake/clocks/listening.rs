@@ -4,12 +4,13 @@
 //! begins instead, and absences wait for that.
 
 use super::source::SourceClock;
-use super::{SourceClocks, tick_interval};
+use super::{EndpointClock, SourceClocks, tick_interval};
+use crate::intake::ticker::MAX_INTERVAL;
 use rarog_connectors::connector::Backlog;
 use rarog_dataflow::batch::Timing;
 use std::time::{Duration, Instant};
 
-/// A server whose messages have no timestamps is pinged when it has not been heard for this long.
+/// A server is pinged when it has not been heard for this long.
 const QUIET: Duration = Duration::from_secs(1);
 /// The time that its answer may take.
 const ANSWER_LIMIT: Duration = Duration::from_secs(2);
@@ -30,12 +31,70 @@ pub struct LatestPing {
     answered: Option<Instant>,
 }
 
+/// For how long a server has owed an answer. Only time between regular polls counts, as this process may have been frozen.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct OwedAnswer {
+    time: Duration,
+    polled: Option<Instant>,
+}
+
+impl EndpointClock {
+    pub fn is_asked(&self) -> bool {
+        self.owed.is_some()
+    }
+}
+
 impl SourceClocks {
+    /// Returns whether an endpoint has to be polled although it has no input.
+    pub fn needs_poll(&self, now: Instant) -> bool {
+        self.endpoints.iter().any(|endpoint| {
+            let quiet = QUIET + tick_interval(now.saturating_duration_since(endpoint.last_delivery));
+            let mut sources = endpoint.sources.iter().map(|source| &self.sources[*source]);
+            let is_connected = sources.clone().any(|source| source.connection.up_since().is_some());
+            endpoint.is_asked() && is_connected && now.saturating_duration_since(endpoint.heard) >= quiet
+                || endpoint.senders_back.is_some_and(|back| back <= now)
+                || endpoint.polled.is_some()
+                || sources.any(|source| source.has_unsaved_link(now, self.wall(now)))
+        })
+    }
+
+    /// Called before each poll of an endpoint whose server regularly confirms its end offsets, last at this time.
+    pub fn confirmed(&mut self, endpoint: usize, confirmed: Option<Instant>, now: Instant) {
+        if !self.by_event_time {
+            return;
+        }
+        let own = &mut self.endpoints[endpoint];
+        let active = own.sources.iter().map(|source| self.sources[*source].last);
+        own.heard = active.chain(confirmed).fold(own.heard, Instant::max);
+        let is_owed = now.saturating_duration_since(own.heard) >= QUIET;
+        self.await_answer(endpoint, is_owed, now);
+    }
+
+    fn await_answer(&mut self, endpoint: usize, is_owed: bool, now: Instant) {
+        let owed = self.endpoints[endpoint].owed.get_or_insert_default();
+        if !is_owed {
+            *owed = OwedAnswer::default();
+        } else if let Some(polled) = owed.polled.replace(now) {
+            owed.time += now.saturating_duration_since(polled).min(MAX_INTERVAL);
+            if owed.time >= ANSWER_LIMIT {
+                self.stall(endpoint);
+            }
+        }
+    }
+
     /// Called before each poll of an endpoint that has pings. `is_answered` is the state of the latest one.
     pub fn listen(&mut self, endpoint: usize, is_answered: bool, now: Instant) -> LinkNeed {
         if !self.by_event_time {
             return LinkNeed::Nothing;
         }
+        let need = self.link_need(endpoint, is_answered, now);
+        let EndpointClock { ping, heard, .. } = self.endpoints[endpoint];
+        let is_owed = ping.is_some_and(|ping| ping.answered.is_none()) && now.saturating_duration_since(heard) >= QUIET;
+        self.await_answer(endpoint, is_owed, now);
+        need
+    }
+
+    fn link_need(&mut self, endpoint: usize, is_answered: bool, now: Instant) -> LinkNeed {
         let endpoint = &mut self.endpoints[endpoint];
         let ping = endpoint.ping.get_or_insert(LatestPing { sent: endpoint.last_delivery, answered: None });
         if is_answered && ping.answered.is_none() {
@@ -51,13 +110,13 @@ impl SourceClocks {
             let limit = QUIET + tick_interval(now - source.last) + ANSWER_LIMIT;
             source.needs_live_link() && source.backlog == Backlog::Read && now - endpoint.heard.max(connected) >= limit
         };
-        let needs_answer = |source: &SourceClock, answered: Instant| match now
-            .checked_duration_since(source.idle_since())
-        {
-            _ if source.latest_timing == Timing::Arrival => source.needs_live_link() && now - endpoint.heard >= QUIET,
-            Some(silence) => ping.sent < source.idle_since() || now - answered >= tick_interval(silence) / 2,
-            None => false,
-        };
+        let needs_answer =
+            |source: &SourceClock, answered: Instant| match now.checked_duration_since(source.idle_since()) {
+                _ if now - endpoint.heard >= QUIET => true,
+                _ if source.latest_timing == Timing::Arrival => false,
+                Some(silence) => ping.sent < source.idle_since() || now - answered >= tick_interval(silence) / 2,
+                None => false,
+            };
         let need = if sources().any(is_stalled) {
             LinkNeed::Backlog(now - endpoint.heard)
         } else if ping.answered.is_some_and(|answered| sources().any(|source| needs_answer(source, answered))) {
@@ -74,7 +133,7 @@ impl SourceClocks {
 }
 
 impl SourceClock {
-    fn needs_live_link(&self) -> bool {
+    pub fn needs_live_link(&self) -> bool {
         self.feeds_absence && self.latest_timing == Timing::Arrival
     }
 }

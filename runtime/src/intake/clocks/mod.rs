@@ -10,6 +10,7 @@
 //! Invariant: a source with input is reported as active, so a watermark may lag behind the definition but not run ahead.
 
 mod listening;
+mod outages;
 mod source;
 #[cfg(test)]
 mod tests;
@@ -19,11 +20,12 @@ use crate::checkpoint::{LivePosition, SourcePosition};
 use crate::order::{Activity, SourceGraph, SourceReport, SourceTimes, UnitState};
 use crate::source::MergedProgress;
 use crate::wiring::SourceRoute;
-use listening::LatestPing;
 pub use listening::LinkNeed;
+use listening::{LatestPing, OwedAnswer};
+pub use outages::Queueing;
 use rarog_connectors::connector::{Backlog, ConnectionState};
 use rarog_dataflow::batch::{Chunk, IdleClock, Timing};
-use rarog_dataflow::state::time::{FOREVER, NEVER};
+use rarog_dataflow::state::time::NEVER;
 use rarog_plan::plan::{Op, Plan};
 use source::{Connection, Reader, ResumedSilence, SourceClock};
 use std::sync::Arc;
@@ -91,6 +93,12 @@ struct EndpointClock {
     /// When a delivery or the answer to a ping was last noticed.
     heard: Instant,
     ping: Option<LatestPing>,
+    /// Set if its server is asked for answers.
+    owed: Option<OwedAnswer>,
+    /// Until when its senders may still be returning from an outage.
+    senders_back: Option<Instant>,
+    /// The latest poll, if its server has no known backlog and its absences follow the wall clock.
+    polled: Option<Instant>,
 }
 
 /// Tracks idle sources and timers, which advance a pipeline without input.
@@ -151,21 +159,15 @@ impl SourceClocks {
                 last_delivery: self.last_chunk,
                 heard: self.last_chunk,
                 ping: None,
+                owed: None,
+                senders_back: None,
+                polled: None,
             });
             for route in routes {
                 let source = &mut self.sources[route.source as usize];
                 source.endpoint = Some(endpoint);
                 source.reader = if route.is_history { Reader::History } else { Reader::Live };
                 source.subscription = route.subscriptions.first().copied();
-            }
-        }
-    }
-
-    /// Marks the sources that lose events while they are disconnected, as they were before this run began at `wall`.
-    pub fn watch_connections(&mut self, plan: &Plan, routes: &[Vec<SourceRoute>], wall: i64) {
-        for route in routes.iter().flatten().filter(|route| !route.is_history) {
-            if route.subscriptions.iter().any(|index| plan.subscriptions[*index as usize].disconnect_is_gap) {
-                self.sources[route.source as usize].lossless_since = wall;
             }
         }
     }
@@ -213,7 +215,11 @@ impl SourceClocks {
                 state: source.state(now, self.hold),
                 front: source.front.or_else(of_endpoint).unwrap_or(NEVER),
                 backlog_end: None,
-                connected_since: if source.reader.is_remote() { NEVER } else { source.lossless_since },
+                outage: if source.reader.is_remote() {
+                    None
+                } else {
+                    source.link.as_ref().and_then(|link| link.report(index as u32, self.wall(now)))
+                },
             })
         })
     }
@@ -240,10 +246,13 @@ impl SourceClocks {
 
     /// Writes the wall-clock origin of timers and the clock of each source into a position.
     pub fn save(&self, position: &mut LivePosition) {
+        let wall = self.wall(self.last_chunk);
         position.timers = self.origin;
-        for (saved, source) in position.sources.iter_mut().zip(&self.sources) {
+        for ((index, saved), source) in (0..).zip(&mut position.sources).zip(&self.sources) {
+            saved.outage = source.link.as_ref().and_then(|link| link.unfinished(index, wall));
             let before = source.resumed.map_or(0, |resumed| nanos(resumed.before));
             (saved.clock, saved.is_untimed) = (source.clock, source.latest_timing == Timing::Arrival);
+            saved.is_best_effort = source.link.as_ref().is_some_and(|link| link.queueing == Queueing::Drops);
             saved.silent_since = Some(self.wall(source.last).saturating_sub(before));
         }
     }
@@ -251,7 +260,12 @@ impl SourceClocks {
     pub fn clock_statuses(&self, now: Instant) -> Vec<ClockStatus> {
         let marks = self.times(now).marks();
         let standing = |(index, source): (usize, &SourceClock)| ClockStatus {
-            state: source.state(now, self.hold),
+            state: match &source.link {
+                Some(link) if link.awaits_senders(self.wall(now)) => {
+                    source.state(now, self.hold).min(UnitState::Backlog)
+                }
+                _ => source.state(now, self.hold),
+            },
             subscription: source.subscription,
             clock: source.clock,
             mark: marks[index],
@@ -266,11 +280,19 @@ impl SourceClocks {
     pub fn resume(&mut self, position: &LivePosition, written: Option<i64>, wall: i64) {
         self.origin = position.timers;
         self.resumed_at = wall;
-        for (source, &SourcePosition { clock, silent_since, is_untimed, .. }) in
+        for (source, saved) in position.sources.iter().enumerate().take(self.sources.len()) {
+            if let Some(outage) = saved.outage {
+                self.resume_outage(source, outage, wall);
+            }
+        }
+        for (source, &SourcePosition { clock, silent_since, is_untimed, is_best_effort, .. }) in
             self.sources.iter_mut().zip(&position.sources)
         {
             source.clock = clock;
             source.latest_timing = stored_timing(is_untimed);
+            if let (Some(link), true) = (&mut source.link, is_best_effort) {
+                link.queueing = Queueing::Drops;
+            }
             let (Some(written), true) = (written, source.feeds_absence) else { continue };
             // A source that has no position yet has been silent since the first chunk.
             let since = silent_since.or(position.timers).unwrap_or(written);
@@ -284,6 +306,7 @@ impl SourceClocks {
         for source in sources {
             let Some(source) = self.sources.get_mut(*source as usize) else { continue };
             source.resumed = None;
+            source.link = None;
             source.latest_timing = Timing::Timestamp;
         }
     }
@@ -291,6 +314,7 @@ impl SourceClocks {
     /// Records that a followed file was silent during the downtime, unless it has a record within its idle time from now.
     pub fn defer_downtime(&mut self, source: u32, now: Instant) {
         let Some(source) = self.sources.get_mut(source as usize) else { return };
+        source.link = None;
         source.latest_timing = Timing::Timestamp;
         if let Some(resumed) = &mut source.resumed {
             resumed.backlog_read = now.checked_add(source.idle_after);
@@ -368,7 +392,7 @@ impl SourceClocks {
         }
     }
 
-    pub fn connected(&mut self, source: u32, state: &ConnectionState, now: Instant, wall: i64) {
+    pub fn connected(&mut self, source: u32, state: &ConnectionState, now: Instant) {
         let is_connected = *state == ConnectionState::Connected;
         if is_connected && self.sources.get(source as usize).is_some_and(|source| source.is_overdue(now)) {
             // After a shared outage, the first source to reconnect restarts the others' idle timeouts.
@@ -380,21 +404,17 @@ impl SourceClocks {
                 }
             }
         }
-        let Some(source) = self.sources.get_mut(source as usize).filter(|source| !source.reader.is_remote()) else {
-            return;
-        };
+        let index = source as usize;
+        let Some(source) = self.sources.get_mut(index).filter(|source| !source.reader.is_remote()) else { return };
         source.connection = match state {
             ConnectionState::Connected => Connection::Up(source.connection.up_since().unwrap_or(now)),
             ConnectionState::Connecting => Connection::Connecting(source.connection.down_since()),
             _ => Connection::Down(source.connection.down_since().unwrap_or(now)),
         };
-        source.lossless_since = match source.lossless_since {
-            NEVER => NEVER,
-            FOREVER if is_connected => wall,
-            since if is_connected => since,
-            _ => FOREVER,
-        };
         source.passed_over = Duration::ZERO;
+        if !is_connected && !state.is_final() {
+            self.disconnect(index, state, now);
+        }
     }
 
     /// Records that the sources are open, and have begun to connect.

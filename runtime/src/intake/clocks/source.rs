@@ -1,11 +1,11 @@
 //! What is known about one source, and what that says about its state and its silence.
 
 use super::Hold;
+use super::outages::Link;
 use crate::order::{Activity, UnitState};
 use crate::wiring::DEFAULT_IDLE;
 use rarog_connectors::connector::Backlog;
 use rarog_dataflow::batch::Timing;
-use rarog_dataflow::state::time::NEVER;
 use std::time::{Duration, Instant};
 
 /// The silence of a source across a restart, until its first message after the backlog.
@@ -79,8 +79,8 @@ pub struct SourceClock {
     pub latest_chunk: u64,
     pub latest_timing: Timing,
     pub connection: Connection,
-    /// Its entry in [`Chunk::connected_since`](rarog_dataflow::batch::Chunk::connected_since).
-    pub lossless_since: i64,
+    /// Set if it has a server, and outages can matter.
+    pub link: Option<Link>,
     /// Whether the source has been polled empty since backpressure last ended.
     pub is_polled: bool,
     /// If its server is pinged, the time up to which that is known to have sent everything.
@@ -117,7 +117,7 @@ impl SourceClock {
             latest_chunk: 0,
             latest_timing: Timing::Timestamp,
             connection: Connection::Up(now),
-            lossless_since: NEVER,
+            link: None,
             is_polled: true,
             confirmed: None,
             feeds_absence,

@@ -26,7 +26,15 @@ impl SourceClocks {
 
     fn add_endpoint(&mut self, now: Instant) {
         self.sources[0].endpoint = Some(0);
-        self.endpoints.push(EndpointClock { sources: vec![0], last_delivery: now, heard: now, ping: None });
+        self.endpoints.push(EndpointClock {
+            sources: vec![0],
+            last_delivery: now,
+            heard: now,
+            ping: None,
+            owed: None,
+            senders_back: None,
+            polled: None,
+        });
     }
 
     fn mark(&self, source: usize, now: Instant) -> IdleClock {
@@ -114,9 +122,9 @@ fn idle_time_excludes_outages_and_backpressure() {
     let after = |number| start + seconds(number);
     let mut clocks = clocks(window(), &[10], start);
     clocks.reached(0, 100 * SECOND, arrival(170, Timing::Timestamp));
-    clocks.connected(0, &ConnectionState::Closed, after(5), 0);
+    clocks.connected(0, &ConnectionState::Closed, after(5));
     assert_eq!(clocks.marks(after(60)), None, "disconnected");
-    clocks.connected(0, &ConnectionState::Connected, after(60), 0);
+    clocks.connected(0, &ConnectionState::Connected, after(60));
     assert_eq!(
         clocks.marks(after(69)).as_deref(),
         Some(&vec![IdleClock::RunsOn(100 * SECOND)]),
@@ -138,7 +146,7 @@ fn arrival_time_sources_never_hold_back_time() {
     let mut clocks = clocks(window(), &[10], start);
     assert_eq!(clocks.are_by_arrival(), None);
     clocks.reached(0, 100 * SECOND, arrival(100, Timing::Arrival));
-    clocks.connected(0, &ConnectionState::Closed, start, 0);
+    clocks.connected(0, &ConnectionState::Closed, start);
     clocks.hold(Some(Hold::Backpressure));
     assert_eq!(clocks.are_by_arrival(), Some(true));
     assert_eq!(clocks.marks(start + seconds(12)).as_deref(), Some(&vec![IdleClock::RunsOn(102 * SECOND)]));

@@ -4,6 +4,7 @@
 
 use crate::checkpoint::{CompletedState, LivePosition, SeenMessages, StoredParts};
 use crate::intake::units::{InputUnits, UnitReader};
+use rarog_dataflow::batch::outage::Outage;
 use std::collections::BTreeMap;
 
 /// The part of a checkpoint that one member contributes.
@@ -87,9 +88,11 @@ fn merge_position(all: &mut LivePosition, part: LivePosition, member: usize, uni
             UnitReader::All => {
                 if source.clock > known.clock {
                     (known.clock, known.is_untimed) = (source.clock, source.is_untimed);
+                    known.is_best_effort = source.is_best_effort;
                 }
                 (known.time, known.silent_since) =
                     (known.time.max(source.time), known.silent_since.max(source.silent_since));
+                known.outage = known.outage.into_iter().chain(source.outage).reduce(Outage::union);
                 known.files.extend(source.files);
             }
         }

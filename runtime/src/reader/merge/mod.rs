@@ -7,13 +7,15 @@
 //! ```
 //! Invariant: the records of one file keep their order unless they are sorted. Ties go to the earlier file.
 
+mod order_check;
 mod sort;
 
+pub use order_check::{CHECKED_BYTES, is_in_order};
 pub use sort::{SortedRecords, TieOrder};
 
 use crate::order::{RecordTime, UnitClass, UnitMerge, UnitRank, UnitState};
-use crate::reader::FileProgress;
 use crate::reader::dataset::Dataset;
+use crate::reader::{FileProgress, SortedRange};
 use crate::support::error::InputError;
 use crate::support::stop::Stop;
 use rarog_connectors::period::Period;
@@ -78,6 +80,8 @@ pub struct MergedFile<S> {
     batch: i64,
     /// The average size of the strings in a row of `records`, if they are columnar.
     row_bytes: usize,
+    /// Those of the position that it was opened at.
+    sorted: Vec<SortedRange>,
 }
 
 impl<S> MergedFile<S> {
@@ -96,7 +100,15 @@ impl<S> MergedFile<S> {
         let next = self.records.first().map(|record| (record.source.position, record.source.batch));
         let (offset, batch) = next.unwrap_or((self.reader.position(), self.batch));
         let form = self.reader.form().cloned();
-        FileProgress { id: self.id, offset, time: self.time, batch, form, ..FileProgress::default() }
+        FileProgress {
+            id: self.id,
+            offset,
+            time: self.time,
+            batch,
+            form,
+            sorted: self.sorted.clone(),
+            ..FileProgress::default()
+        }
     }
 }
 
@@ -187,6 +199,7 @@ impl<S: ByteSource> FileMerge<S> {
             time: from.time,
             batch: from.batch,
             row_bytes: 0,
+            sorted: from.sorted.clone(),
         });
     }
 

@@ -120,7 +120,7 @@ impl ByteSource for UnpackedFile {
     }
 }
 
-/// A file or pipe that is read from its start.
+/// A file or pipe that is read to its end.
 pub enum WholeFile {
     Plain(BlockReader),
     Packed(UnpackedFile),
@@ -128,9 +128,13 @@ pub enum WholeFile {
 
 impl WholeFile {
     pub fn open(path: &Path) -> io::Result<WholeFile> {
-        match UnpackedFile::open(path, 0)? {
+        WholeFile::at(path, 0)
+    }
+
+    pub fn at(path: &Path, offset: u64) -> io::Result<WholeFile> {
+        match UnpackedFile::open(path, offset)? {
             Some(file) => Ok(WholeFile::Packed(file)),
-            None => BlockReader::open(path, 0).map(WholeFile::Plain),
+            None => BlockReader::open(path, offset).map(WholeFile::Plain),
         }
     }
 

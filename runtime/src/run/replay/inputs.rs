@@ -1,6 +1,7 @@
 //! Opens the `--input` files of a program. Runs, tests, explanations and trials all start here.
 
 use super::side_inputs::SideInputs;
+use super::sorted::SortableInputs;
 use super::{InputFile, MemoryInput, MergedInputs, RecordPlaces, Replay, ReplayStart};
 use crate::reader::dataset::Dataset;
 use crate::recording::{RecordingReader, is_recording};
@@ -122,7 +123,17 @@ impl FileInputs {
             ..RunEnvironment::new(&plan)
         };
         let pace = env.pace.clone();
+        let position = &from.position;
+        // A run that has taken its input as given goes on that way.
+        let is_ordered = position.offset == 0 || position.reached.is_some();
+        let may_sort = recording.is_none() && !self.events.sorts && plan.needs_time_order() && is_ordered;
+        let sortable = if may_sort || position.sorted.is_some() {
+            SortableInputs::new(&self.events, &plan, &self.dataset, self.batch_rows).map(Arc::new)
+        } else {
+            None
+        };
         let from = ReplayStart {
+            sortable,
             chunk: start.chunk,
             tables,
             pace,

@@ -1,5 +1,6 @@
 //! Input that is in memory instead of in a file.
 
+use crate::reader::FileProgress;
 use crate::reader::unpack::UnpackedFile;
 use crate::reader::unpack::columnar::{ColumnarInput, DataFrame};
 use bytes::Bytes;
@@ -30,14 +31,23 @@ impl MemoryInput {
     pub(crate) const FORMAT: Option<TextFormat> = Some(TextFormat::Json);
 
     pub(crate) fn text(&self) -> UnpackedFile {
+        self.text_from(0)
+    }
+
+    pub(super) fn text_from(&self, offset: u64) -> UnpackedFile {
         UnpackedFile::of_text(match &self.content {
-            MemoryContent::JsonLines(text) => text.clone(),
+            MemoryContent::JsonLines(text) => text.slice(offset as usize..),
             MemoryContent::Frame(_) => Bytes::new(),
         })
     }
 
     pub(crate) fn reader(&self) -> FileReader {
-        FileReader::new(MemoryInput::FORMAT, None, 0, None).with_columns(self.columns().map(|frame| frame.rows_from(0)))
+        self.reader_from(&FileProgress::default())
+    }
+
+    pub(super) fn reader_from(&self, from: &FileProgress) -> FileReader {
+        FileReader::new(MemoryInput::FORMAT, None, from.offset, from.form.clone())
+            .with_columns(self.columns().map(|frame| frame.rows_from(from.offset)))
     }
 
     pub(crate) fn columns(&self) -> Option<ColumnarInput> {

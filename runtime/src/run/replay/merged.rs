@@ -5,10 +5,12 @@
 use super::{MemoryInput, ReplayStart};
 use crate::checkpoint::{CheckpointError, merged_checksum};
 use crate::reader::FileProgress;
+use crate::reader::dataset::Dataset;
 use crate::reader::merge::{CHUNK_RECORDS, FileMerge, OrderedRecords};
 use crate::reader::unpack::WholeFile;
 use crate::support::error::InputError;
-use rarog_dataflow::decode::TextChunk;
+use crate::support::reporter::Reporter;
+use rarog_dataflow::decode::{TextChunk, TimedRecords};
 use rarog_dataflow::text::TextFormat;
 use rarog_plan::plan::{Plan, Subscription};
 use rarog_plan::value::text::to_text;
@@ -45,7 +47,7 @@ impl InputFile {
     }
 
     /// Of several programs, some may lack its event type.
-    fn is_for(&self, plan: &Plan) -> bool {
+    pub(super) fn is_for(&self, plan: &Plan) -> bool {
         self.event.as_ref().is_none_or(|event| plan.inputs.iter().any(|input| input.event == *event))
     }
 }
@@ -82,6 +84,34 @@ impl MergedInputs {
         }
     }
 
+    /// Opens the merge of its files. `start` applies to each, so only a single one can have an offset.
+    pub(super) fn merge(
+        &self,
+        plan: &Plan,
+        dataset: &Arc<Dataset>,
+        reporter: Option<Reporter>,
+        start: &FileProgress,
+    ) -> Result<FileMerge<WholeFile>, InputError> {
+        let log = move |line: &str| {
+            if let Some(to) = &reporter {
+                to.report(line);
+            }
+        };
+        let mut merge = FileMerge::new(plan, None, Box::new(log));
+        merge.dataset = dataset.clone();
+        for file @ InputFile { path, event, .. } in self.files.iter().filter(|file| file.is_for(plan)) {
+            let bytes = WholeFile::at(path, start.offset).map_err(|error| InputError::file(path, error))?;
+            let name = path.to_string_lossy();
+            let reader = merge.reader(&name, file.format_in(plan), start);
+            merge.add_with_reader(&name, event.clone(), bytes, reader, start);
+        }
+        for input in &self.memory {
+            let text = WholeFile::Packed(input.text_from(start.offset));
+            merge.add_with_reader(&input.name, None, text, input.reader_from(start), start);
+        }
+        Ok(merge)
+    }
+
     pub(super) fn bytes(&self) -> Option<u64> {
         let is_plain = |path: &PathBuf| rarog_connectors::file_input::Packing::of_file(path).is_none();
         let size = |InputFile { path, .. }: &InputFile| {
@@ -89,6 +119,23 @@ impl MergedInputs {
         };
         self.files.iter().map(size).sum()
     }
+}
+
+/// Drops up to `count` records. Returns their number, and the time of the last.
+pub(super) fn skip(
+    count: u64,
+    mut next: impl FnMut(usize) -> Result<TimedRecords, InputError>,
+) -> Result<(u64, Option<i64>), InputError> {
+    let mut skipped = 0;
+    let mut time = None;
+    while let left @ 1.. = count - skipped
+        && let records = next(left.min(CHUNK_RECORDS as u64) as usize)?
+        && let Some(last) = records.iter().next_back()
+    {
+        skipped += records.len() as u64;
+        time = Some(last.time);
+    }
+    Ok((skipped, time))
 }
 
 pub(super) struct MergedReplay {
@@ -109,38 +156,15 @@ impl MergedReplay {
         if plan.subscriptions.iter().any(Subscription::needs_file_order) {
             return Err(InputError::NeedsFileOrder);
         }
-        let reporter = from.reporter.clone();
-        let mut merge = FileMerge::new(
-            plan,
-            None,
-            Box::new(move |line| {
-                if let Some(to) = &reporter {
-                    to.report(line);
-                }
-            }),
-        );
-        merge.dataset = from.dataset.clone();
-        let start = FileProgress::default();
-        for file @ InputFile { path, event, .. } in inputs.files.iter().filter(|file| file.is_for(plan)) {
-            let bytes = WholeFile::open(path).map_err(|error| InputError::file(path, error))?;
-            if bytes.is_pipe() && from.checkpoints.is_some() {
-                return Err(InputError::NotSeekable(path.clone()));
-            }
-            let name = path.to_string_lossy();
-            let reader = merge.reader(&name, file.format_in(plan), &start);
-            merge.add_with_reader(&name, event.clone(), bytes, reader, &start);
-        }
-        for input in &inputs.memory {
-            let text = WholeFile::Packed(input.text());
-            merge.add_with_reader(&input.name, None, text, input.reader(), &start);
+        let merge = inputs.merge(plan, &from.dataset, from.reporter.clone(), &FileProgress::default())?;
+        let files = inputs.files.iter().filter(|file| file.is_for(plan));
+        if let Some((file, _)) = files.zip(&merge.files).find(|(_, open)| open.source.is_pipe())
+            && from.checkpoints.is_some()
+        {
+            return Err(InputError::NotSeekable(file.path.clone()));
         }
         let mut records = OrderedRecords::new(merge, inputs.sorts, &from.cancel)?;
-        let mut position = 0;
-        while let left @ 1.. = from.position.offset - position
-            && let skipped @ 1.. = records.next_records(left.min(CHUNK_RECORDS as u64) as usize)?.len()
-        {
-            position += skipped as u64;
-        }
+        let (position, _) = skip(from.position.offset, |most| records.next_records(most))?;
         Ok(MergedReplay {
             records,
             batch_rows: batch_rows.unwrap_or(CHUNK_RECORDS),

@@ -5,12 +5,15 @@
 
 mod bytes;
 mod inputs;
+mod look_ahead;
 mod memory;
 mod merged;
 mod places;
 mod shown;
 pub mod side_inputs;
+mod sorted;
 pub mod stoppable;
+mod time_order;
 
 use self::bytes::{OpenBytes, ReplayBytes};
 use crate::checkpoint::{Checkpoints, FilePosition, InputPosition};
@@ -22,6 +25,7 @@ use crate::support::error::InputError;
 use crate::support::reporter::Reporter;
 use crate::support::stop::Stop;
 pub use inputs::{FileInputs, OpenInputs};
+use look_ahead::LookAhead;
 pub use memory::{MemoryContent, MemoryInput};
 use merged::MergedReplay;
 pub use merged::{InputFile, MergedInputs};
@@ -37,6 +41,7 @@ use rarog_dataflow::state::files;
 use rarog_dataflow::text::{BatchOrder, FileReader, TextFormat};
 use rarog_plan::plan::Plan;
 use side_inputs::TableFiles;
+use sorted::{SortableInputs, SortedRest};
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -53,7 +58,6 @@ pub struct Replay {
 }
 
 struct ReplayShared {
-    decoder: Decoder,
     name: String,
     /// The input size in bytes, if known.
     total: Option<u64>,
@@ -74,10 +78,11 @@ struct ReplayShared {
     state: Mutex<ReplayState>,
     /// Reusable buffers from decoded chunks.
     spare: Mutex<Vec<Vec<u8>>>,
-    failure: Mutex<Option<String>>,
+    failure: Mutex<Option<InputError>>,
 }
 
 struct ReplayState {
+    decoder: Arc<Decoder>,
     tables: TableFiles,
     source: ReplayInput,
     seq: u64,
@@ -87,6 +92,11 @@ struct ReplayState {
     carry_chain: TimeCarryChain,
     /// The offset of the latest `.evt` BATCH, in ns.
     batch: i64,
+    /// Set until the input is known to be in time order, or is sorted.
+    sortable: Option<Arc<SortableInputs>>,
+    look_ahead: Option<LookAhead>,
+    /// The next chunk, if it was decoded ahead of time and is not split.
+    decoded: Option<DecodedChunk>,
     /// Set if chunks are split into parts.
     parts: Option<ChunkParts>,
     /// Whether any part has been emitted since the last barrier.
@@ -123,11 +133,14 @@ pub struct ReplayStart {
     /// Receives the place of each record. The run must have one thread.
     pub places: Option<Arc<RecordPlaces>>,
     pub needs_causes: bool,
+    /// Set if the input is sorted when it is not in time order.
+    pub sortable: Option<Arc<SortableInputs>>,
 }
 
 enum ReplayInput {
     Single(ReplayBytes, Box<FileReader>),
     Merged(Box<MergedReplay>),
+    Sorted(Box<SortedRest>),
     Recorded(Box<RecordingReader>),
 }
 
@@ -141,6 +154,7 @@ impl Replay {
         batch_rows: Option<usize>,
         from: ReplayStart,
     ) -> Result<Replay, InputError> {
+        let from = from.with_distinct_notes();
         let position = &from.position;
         let OpenBytes { bytes, mut length, order } =
             OpenBytes::at(input, format, position.offset).map_err(|error| InputError::file(input, error))?;
@@ -163,6 +177,7 @@ impl Replay {
         batch_rows: Option<usize>,
         from: ReplayStart,
     ) -> Result<Replay, InputError> {
+        let from = from.with_distinct_notes();
         if let [input] = &inputs.memory[..]
             && inputs.files.is_empty()
             && !inputs.sorts
@@ -206,7 +221,13 @@ impl Replay {
         };
         let is_recorded = matches!(source, ReplayInput::Recorded(_));
         decoder.readings().restore(&position.codecs);
+        let is_stateful = decoder.readings().is_stateful();
         let state = ReplayState {
+            decoder: Arc::new(decoder),
+            // The state of a format follows the order of its records.
+            sortable: if is_stateful { None } else { from.sortable },
+            look_ahead: None,
+            decoded: None,
             parts: if is_recorded { None } else { ChunkParts::new(pace.clone()) },
             tables,
             source,
@@ -221,8 +242,7 @@ impl Replay {
         let inner = ReplayShared {
             keeps_time,
             cancel,
-            turn: decoder.readings().is_stateful().then(Mutex::default),
-            decoder,
+            turn: is_stateful.then(Mutex::default),
             name,
             total,
             read: AtomicU64::new(position.offset),
@@ -237,12 +257,18 @@ impl Replay {
             spare: Mutex::new(Vec::new()),
             failure: Mutex::new(None),
         };
+        inner.begin_in_time_order(position);
         Replay { inner: Arc::new(inner) }
     }
 
     /// Returns the error that ended the input early, if any.
     pub fn failure(&self) -> Option<String> {
-        self.inner.failure.lock().clone()
+        self.inner.failure.lock().as_ref().map(InputError::to_string)
+    }
+
+    /// Returns whether it has failed because a record belongs before those that were processed.
+    pub fn is_out_of_order(&self) -> bool {
+        matches!(*self.inner.failure.lock(), Some(InputError::OutOfOrder { .. }))
     }
 
     /// Returns the event time of the last record. Blocks until all pulled chunks are decoded.
@@ -263,6 +289,7 @@ impl ReplayShared {
         let (bytes, reader) = match &mut state.source {
             ReplayInput::Single(bytes, reader) => (bytes, reader),
             ReplayInput::Merged(merged) => return merged.next(self.pace.records(), &self.read).map(Some),
+            ReplayInput::Sorted(sorted) => return sorted.next(self.pace.records(), &self.read).map(Some),
             // All its chunks have been returned.
             ReplayInput::Recorded(_) => return Ok(Some((empty_chunk(state), true))),
         };
@@ -272,7 +299,7 @@ impl ReplayShared {
         }
         let part = reader.next(|reader| bytes.supply(reader));
         let part = part.map_err(|error| InputError::Text { name: self.name.clone(), error })?;
-        self.report_format(reader, part.as_ref());
+        self.report_format(reader, &state.decoder, part.as_ref());
         let read = match reader.share_of_rows().zip(self.total) {
             Some((share, total)) => (share * total as f64) as u64,
             None => reader.position().min(self.total.unwrap_or(u64::MAX)),
@@ -283,8 +310,8 @@ impl ReplayShared {
     }
 
     /// Logs the detected input format once it is known.
-    fn report_format(&self, reader: &mut FileReader, part: Option<&TextChunk>) {
-        let mut notes = reader.notes(&self.name, &self.decoder, None);
+    fn report_format(&self, reader: &mut FileReader, decoder: &Decoder, part: Option<&TextChunk>) {
+        let mut notes = reader.notes(&self.name, decoder, None);
         if part.is_some_and(|part| part.offset <= BOM_BYTES && starts_recording(&part.text)) {
             notes.push(inputs::plain_recording_warning(&self.name));
         }
@@ -315,7 +342,7 @@ impl ReplayShared {
     /// Returns the next chunk of a recording, if any remain.
     fn next_recorded(&self, state: &mut ReplayState) -> Option<PullResult> {
         let ReplayInput::Recorded(reader) = &mut state.source else { return None };
-        let next = reader.next_chunk(&self.decoder, state.seq, self.shown_to.as_ref()).transpose()?;
+        let next = reader.next_chunk(&state.decoder, state.seq, self.shown_to.as_ref()).transpose()?;
         self.read.store(reader.position(), Ordering::Relaxed);
         let next = next.map(|mut decoded| {
             let chunk = &mut decoded.chunk;
@@ -329,7 +356,7 @@ impl ReplayShared {
                     path: self.name.clone(),
                     offset: reader.position(),
                     ended: chunk.end,
-                    codecs: self.decoder.readings().save(),
+                    codecs: state.decoder.readings().save(),
                     ..FilePosition::default()
                 };
                 checkpoints.set_input_position(chunk.seq, InputPosition::File(position));
@@ -347,7 +374,7 @@ impl ReplayShared {
             }
             Err(failure) => {
                 state.ended = true;
-                *self.failure.lock() = Some(failure.to_string());
+                *self.failure.lock() = Some(failure);
                 PullResult::End
             }
         }
@@ -355,7 +382,7 @@ impl ReplayShared {
 
     /// Returns the next part of the current chunk, or the barrier or end marker after its last part.
     fn next_part(self: &Arc<Self>, state: &mut ReplayState) -> Option<PullResult> {
-        if let Some(mut part) = state.parts.as_mut()?.next_part() {
+        if let Some(mut part) = state.parts.as_mut().map_or_else(|| state.decoded.take(), ChunkParts::next_part) {
             part.chunk.seq = state.seq;
             for dead in &mut part.dead {
                 dead.chunk = state.seq;
@@ -374,7 +401,7 @@ impl ReplayShared {
         })
     }
 
-    /// Returns a closure that decodes the chunk.
+    /// Returns a closure that decodes the chunk, and shows it to those who observe records.
     fn decode_task(
         self: &Arc<Self>,
         state: &mut ReplayState,
@@ -382,38 +409,45 @@ impl ReplayShared {
         part: TextChunk,
         checkpoints: Option<Arc<Checkpoints>>,
     ) -> impl FnOnce() -> DecodedChunk + Send + 'static {
+        self.show(&part);
+        if let Some(checkpoints) = &checkpoints {
+            chunk.barrier = checkpoints.begin(chunk.seq, false);
+        }
+        let decode = self.unobserved_task(state, chunk, part, self.places.clone());
+        let barrier = checkpoints.map(|checkpoints| (checkpoints, self.position_task(state)));
+        move || {
+            let decoded = decode();
+            if let Some((checkpoints, position)) = barrier {
+                let position = FilePosition { ended: decoded.chunk.end, ..position() };
+                checkpoints.set_input_position(decoded.chunk.seq, InputPosition::File(position));
+            }
+            decoded
+        }
+    }
+
+    fn show(&self, part: &TextChunk) {
         if let Some(reporter) = &self.shown_to {
             shown::show(&part.as_text(), reporter);
         }
+    }
+
+    fn unobserved_task(
+        self: &Arc<Self>,
+        state: &mut ReplayState,
+        chunk: Chunk,
+        part: TextChunk,
+        places: Option<Arc<RecordPlaces>>,
+    ) -> impl FnOnce() -> DecodedChunk + Send + use<> {
         let carry = state.carry_chain.carry();
         let batch = state.batch;
         if part.syntax == TextSyntax::Evt {
             state.batch = batch_offset_after(&part.text, batch);
         }
-        let behind = checkpoints.map(|checkpoints| {
-            chunk.barrier = checkpoints.begin(chunk.seq, false);
-            let path = self.name.clone();
-            let offset = state.position();
-            let form = state.reader().and_then(FileReader::form).cloned();
-            let ordered = self.order.as_ref().map(|order| order.length());
-            // The reordered stream may have a final line terminator that the file lacks.
-            let offset = ordered.map_or(offset, |length| offset.min(length));
-            let at = FilePosition {
-                path,
-                offset,
-                form,
-                batch: state.batch,
-                ended: chunk.end,
-                ordered,
-                merged: if let ReplayInput::Merged(merged) = &state.source { merged.checksum } else { None },
-                ..FilePosition::default()
-            };
-            (checkpoints, at, state.carry_chain.last_time())
-        });
         let inner = self.clone();
+        let decoder = state.decoder.clone();
         move || {
-            let mut decoded = inner.decoder.text(chunk, &part, batch, &carry);
-            if let Some(places) = &inner.places {
+            let mut decoded = decoder.text(chunk, &part, batch, &carry);
+            if let Some(places) = &places {
                 places.add(&part, &decoded);
             }
             if let Some(order) = &inner.order {
@@ -426,13 +460,36 @@ impl ReplayShared {
                 // Those chunks bring their own buffers, so the pool would only grow.
                 inner.spare.lock().push(part.text);
             }
-            drop(carry);
-            if let Some((checkpoints, at, behind)) = behind {
-                let at = FilePosition { time: behind.time(), codecs: inner.decoder.readings().save(), ..at };
-                checkpoints.set_input_position(decoded.chunk.seq, InputPosition::File(at));
-            }
             decoded
         }
+    }
+
+    /// Returns a closure for the position after the emitted chunks. It waits until they are decoded.
+    fn position_task(&self, state: &ReplayState) -> Box<dyn FnOnce() -> FilePosition + Send> {
+        let position = match (&state.look_ahead, &state.source) {
+            (Some(look_ahead), _) => look_ahead.position.clone(),
+            (None, ReplayInput::Sorted(sorted)) => sorted.position(),
+            (None, _) => return self.read_position_task(state),
+        };
+        Box::new(|| position)
+    }
+
+    /// Like [`ReplayShared::position_task`], for all chunks that were read.
+    fn read_position_task(&self, state: &ReplayState) -> Box<dyn FnOnce() -> FilePosition + Send> {
+        let ordered = self.order.as_ref().map(|order| order.length());
+        let position = FilePosition {
+            path: self.name.clone(),
+            // The reordered stream may have a final line terminator that the file lacks.
+            offset: ordered.map_or(state.position(), |length| state.position().min(length)),
+            form: state.reader().and_then(FileReader::form).cloned(),
+            batch: state.batch,
+            ordered,
+            merged: state.checksum(),
+            ..FilePosition::default()
+        };
+        let last = state.carry_chain.last_time();
+        let decoder = state.decoder.clone();
+        Box::new(move || FilePosition { time: last.time(), codecs: decoder.readings().save(), ..position })
     }
 }
 
@@ -445,9 +502,24 @@ impl ReplayState {
     fn position(&self) -> u64 {
         match &self.source {
             ReplayInput::Merged(merged) => merged.position,
+            ReplayInput::Sorted(sorted) => sorted.position().offset,
             ReplayInput::Recorded(reader) => reader.position(),
             ReplayInput::Single(_, reader) => reader.position(),
         }
+    }
+
+    /// Sets the chunk that [`ReplayShared::next_part`] emits.
+    fn put(&mut self, decoded: DecodedChunk, is_last: bool) {
+        self.at_eof = is_last;
+        match &mut self.parts {
+            Some(parts) => parts.put(decoded),
+            None => self.decoded = Some(decoded),
+        }
+    }
+
+    /// See [`FilePosition::merged`].
+    fn checksum(&self) -> Option<u32> {
+        if let ReplayInput::Merged(merged) = &self.source { merged.checksum } else { None }
     }
 
     fn reader(&self) -> Option<&FileReader> {
@@ -474,13 +546,14 @@ impl Replay {
         Some(self.inner.cut(&mut state, nothing, false))
     }
 
-    fn next(&self) -> PullResult {
+    /// Returns `None` if it has done a part of the work, and must be called again.
+    fn next(&self) -> Option<PullResult> {
         let mut state = self.inner.state.lock();
         if state.ended {
-            return PullResult::End;
+            return Some(PullResult::End);
         }
         if self.inner.cancel.is_requested() {
-            return self.inner.yield_decoded(&mut state, Err(InputError::Cancelled));
+            return Some(self.inner.yield_decoded(&mut state, Err(InputError::Cancelled)));
         }
         if let Some(part) = self
             .inner
@@ -488,34 +561,40 @@ impl Replay {
             .or_else(|| self.inner.next_recorded(&mut state))
             .or_else(|| self.inner.next_part(&mut state))
         {
-            return part;
+            return Some(part);
+        }
+        if state.look_ahead.is_some() {
+            self.inner.look_ahead(state);
+            return None;
         }
         let (part, end) = match self.inner.next(&mut state) {
             Ok(Some(next)) => next,
             Ok(None) if state.reader().is_some_and(FileReader::holds_lines) => {
-                return PullResult::Later(HELD_LINES_POLL);
+                return Some(PullResult::Later(HELD_LINES_POLL));
             }
-            Ok(None) => return PullResult::Pending,
-            Err(error) => return self.inner.yield_decoded(&mut state, Err(error)),
+            Ok(None) => return Some(PullResult::Pending),
+            Err(error) => return Some(self.inner.yield_decoded(&mut state, Err(error))),
         };
         if state.parts.is_none() {
             state.ended = end;
-            return self.inner.cut(&mut state, part, end);
+            return Some(self.inner.cut(&mut state, part, end));
         }
         let chunk = Chunk { seq: state.seq, ..Chunk::default() };
         let decoded = self.inner.decode_task(&mut state, chunk, part, None)();
-        state.at_eof = end;
-        if let Some(parts) = &mut state.parts {
-            parts.put(decoded);
-        }
-        drop(state);
-        self.next()
+        state.put(decoded, end);
+        None
     }
 }
 
 impl Intake for Replay {
     fn pull(&self) -> PullResult {
-        in_turn(self.inner.turn.as_ref(), || self.next())
+        in_turn(self.inner.turn.as_ref(), || {
+            loop {
+                if let Some(result) = self.next() {
+                    return result;
+                }
+            }
+        })
     }
 
     fn on_data(&self, wake: Box<dyn Fn() + Send + Sync>) {

@@ -16,7 +16,6 @@ use crate::wiring::tables::{RequestEndpoint, poll_setup, request_endpoint};
 use rarog_connectors::text::LineFormat;
 use rarog_dataflow::batch::Chunk;
 use rarog_dataflow::decode::{DecodedChunk, Decoder};
-use rarog_dataflow::state::time::NEVER;
 use rarog_dataflow::table::TIMELESS;
 use rarog_dataflow::table::fetched::{ReplayedFetches, TableFetchers};
 use rarog_dataflow::text::TextFormat;
@@ -209,7 +208,7 @@ impl TableFiles {
             }
             let mut decoded =
                 text.decode(Chunk { seq, loading: true, restores: *is_recorded, ..Chunk::default() }, &part);
-            decoded.chunk.clocks.to_mut().fill(NEVER);
+            decoded.chunk.stop_clocks();
             // Positions are reported as offsets into the main input, so move these into the message text.
             let dead = decoded.dead.iter_mut().map(|dead| (&mut dead.position, &mut dead.detail));
             for (position, text) in

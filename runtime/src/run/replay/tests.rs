@@ -193,3 +193,53 @@ fn memory_does_not_grow_with_merged_inputs() {
     assert_eq!(read_all(&replay).0.len(), 200);
     assert!(replay.inner.spare.lock().len() < 3);
 }
+
+/// Reads inputs in time order, and resumes from the position after every `resume_after` records or more.
+fn values_in_time_order(inputs: &MergedInputs, resume_after: usize) -> Result<Vec<Value>, String> {
+    let mut values = Vec::new();
+    let mut position = FilePosition::default();
+    loop {
+        let sortable = SortableInputs::new(inputs, &plan(), &Arc::default(), Some(9)).map(Arc::new);
+        let from = ReplayStart { position, sortable, ..ReplayStart::default() };
+        let replay = match inputs.single() {
+            Some(file) => Replay::open(&file.path, None, plan(), Some(9), from),
+            None => Replay::merged(inputs, &plan(), Some(9), from),
+        };
+        let replay = replay.expect("the read succeeds");
+        let limit = values.len() + resume_after;
+        while values.len() < limit {
+            let PullResult::Chunk(decode) = replay.pull() else { return replay.failure().map_or(Ok(values), Err) };
+            let DecodedChunk { chunk, inputs, .. } = decode();
+            values.extend(inputs[0].iter().flat_map(|rows| (0..rows.len()).map(|row| rows.columns[0].get(row))));
+            if chunk.end {
+                return Ok(values);
+            }
+        }
+        let after = replay.inner.position_task(&replay.inner.state.lock());
+        position = after();
+    }
+}
+
+#[test]
+fn input_is_sorted_from_its_first_disorder_or_refused() {
+    for seed in 0..60 {
+        let random = &mut rarog_testkit::Random::scrambled(seed);
+        let mut order: Vec<i64> = (0..600).collect();
+        // The look-ahead has about 100 lines.
+        let distance = random.pick(&[0, 1, 30, 300]);
+        let from = random.below(600 - distance);
+        order[from..=from + distance].rotate_left(1);
+        let lines = order.iter().map(|i| format!("{{\"type\":\"A\",\"i\":{i},\"ts\":{}}}\n", 1_700_000_000 + i));
+        let scratch = Scratch::new("replay");
+        let texts = [lines.collect(), String::new()];
+        let files = (0..random.pick(&[1, 2])).map(|index| file(&scratch, &format!("{index}.jsonl"), &texts[index]));
+        let files = files.map(|path| InputFile::untyped(path, None)).collect();
+        let values =
+            values_in_time_order(&MergedInputs { files, ..MergedInputs::default() }, random.pick(&[1, 60, 1000]));
+        if distance > 100 {
+            assert_fails(values, "not in time order");
+        } else {
+            assert_eq!(values, Ok((0..600).map(Value::Int).collect()), "seed {seed}");
+        }
+    }
+}

@@ -1,6 +1,7 @@
 //! Rotations that overlap a scan, step by step.
 
 use super::*;
+use crate::source::sorted_files::SortedFiles;
 use flate2::write::GzEncoder;
 use parking_lot::Mutex;
 use rarog_connectors::file_input::FileSet;
@@ -194,5 +195,37 @@ fn deletion_of_all_known_files_during_a_downtime_is_a_gap() {
         assert_eq!(read(&mut FileTracker::open(&start).unwrap()), expected);
         let warnings = warnings.lock().join("\n");
         assert!(if is_kept { warnings.is_empty() } else { warnings.contains("a.jsonl.2 were deleted") }, "{warnings}");
+    }
+}
+
+#[test]
+fn sorted_files_resume_while_they_grow() {
+    for seed in 0..40 {
+        let random = &mut rarog_testkit::Random::scrambled(seed);
+        let scratch = Scratch::new("sorted");
+        let (mut start, warnings) = follow(&scratch.join("*.jsonl"));
+        start.set.follows = false;
+        let mut unread = Vec::new();
+        for run in 0..8 {
+            for number in 0..if run == 0 { 30 } else { random.pick(&[0, 0, 9]) } {
+                let record = format!("{{\"ts\":{},\"n\":\"{run}-{number}\"}}", 1_700_000_000 + random.below(20));
+                let path = scratch.join(format!("{}.jsonl", random.below(run + 1)));
+                writeln!(File::options().create(true).append(true).open(path).unwrap(), "{record}").unwrap();
+                unread.push(record);
+            }
+            let tracker = FileTracker::open(&start).unwrap().by_time();
+            let (mut files, mut positions) = SortedFiles::read(tracker, || false).unwrap();
+            let time = |record: &str| record[..16].to_owned();
+            for _ in 0..if run == 7 { 200 } else { random.below(4) } {
+                let records = files.next_records(4).unwrap();
+                for record in records.iter().map(|record| str::from_utf8(records.bytes(record)).unwrap()) {
+                    assert_eq!(Some(time(record)), unread.iter().map(|of| time(of)).min(), "seed {seed}");
+                    unread.remove(unread.iter().position(|of| of == record).expect("it is read once"));
+                }
+                start.saved = positions.pass(&records);
+            }
+        }
+        assert!(unread.is_empty() && start.saved.iter().all(|saved| saved.sorted.is_empty()), "seed {seed}");
+        assert_eq!(*warnings.lock(), [""; 0]);
     }
 }

@@ -1,5 +1,5 @@
 //! Decides whether one of the exceptions in docs/reference/determinism.md applies to a case, without inspecting its
-//! results.
+//! results. Each is named by a quotation from that page.
 
 use super::features::Property;
 use super::fleet::{ClockFault, ClockFaultKind};
@@ -14,29 +14,41 @@ impl Case {
         self.order_exception().or_else(|| self.leap_exception()).or_else(|| self.history_exception())
     }
 
+    /// Returns the case without the first stage that has an exception, and without its readers.
+    pub fn exact_part(&self) -> Option<Case> {
+        let part = |length| Case { stages: self.stages[..length].to_vec(), ..self.clone() };
+        (1..self.stages.len()).rev().map(part).find(|part| part.exception().is_none())
+    }
+
     /// Returns why records may be processed in another order than in the reference run, or be late.
     pub fn order_exception(&self) -> Option<&'static str> {
         if self.disturbances.iter().any(|disturbance| self.is_overdue(disturbance)) {
-            return Some("another connector is down for longer than idle");
+            return Some("a connector was down for longer than `idle` while another delivered");
+        }
+        if self.has_outage() && !self.has_key_clocks() && self.stages.iter().any(|stage| stage.feature.has("silent:")) {
+            return Some("A sender that seems silent may have been cut off");
         }
         if self.fleet.is_some() {
             let exceptions = [
-                (self.merges_skewed_units(), "units with different clocks are merged by event time"),
-                (self.has_queued_commands(), "records do not wait for commands that are queued at a broker"),
+                (self.merges_skewed_units(), "devices whose clocks differ are in several units"),
+                (self.has_queued_commands(), "an alarm's commands are queued at a broker"),
             ];
             return first_that_applies(exceptions);
         }
         let events: Vec<Record> = self.merged().into_iter().filter(|of| of.kind == RecordKind::Valid).collect();
         let exceptions = [
-            (self.fired_results_meet_records(), "fired results meet other records by arrival"),
-            (self.is_untimed && self.disturbances.iter().any(delays_input), "events without timestamps wait"),
-            (self.has_future_rows_in_view(), "a view dates future rows by their arrival"),
-            (self.emits_expiries() && self.races_watermark(&events, 0), "an expiry meets an out-of-order row"),
+            (self.fired_results_meet_records(), "records that waited for a watermark"),
+            (self.is_untimed && self.disturbances.iter().any(delays_input), "events without a timestamp are queued"),
+            (self.has_future_rows_in_view(), "A view dates a future-dated row by its arrival"),
             (
-                self.races_watermark(&events, self.out_of_order),
-                "records beyond out_of_order while the watermark is held",
+                self.emits_expiries() && self.races_watermark(&events, 0),
+                "An out-of-order row finds its predecessor expired",
             ),
-            (self.has_split_ties(&events), "equal times in units that out_of_order has split"),
+            (
+                self.races_watermark(&events, self.out_of_order.max(self.shown_tolerance())),
+                "a record is further out of order than",
+            ),
+            (self.has_split_ties(&events), "Equal times on several workers"),
         ];
         first_that_applies(exceptions)
     }
@@ -45,13 +57,25 @@ impl Case {
         let fault = self.clock_fault()?;
         match fault.kind {
             ClockFaultKind::Outlier(by) | ClockFaultKind::Step(by) if by > 0 => {
-                Some("only the wall clock shows that a leap is not a pause")
+                Some("Only the wall clock shows that this is not a pause")
             }
             ClockFaultKind::Backlog(_) if self.has_stale_present(fault) => {
-                Some("only the wall clock shows how long a device was silent before its backlog")
+                Some("A live run also measures that silence by the wall clock")
             }
             _ => None,
         }
+    }
+
+    fn history_exception(&self) -> Option<&'static str> {
+        let is_idle = |pair: &[Record]| {
+            let is_cut = self.is_historical(&pair[0]) && !self.is_historical(&pair[1]);
+            is_cut && pair[0].skew != 0 && pair[1].time - pair[0].time >= self.idle_of(0)
+        };
+        let has_idle_key = self.keys().into_iter().any(|key| self.readings(key).windows(2).any(is_idle));
+        first_that_applies([
+            (self.has_gap, "voids conclusions from missing events"),
+            (has_idle_key, "a device that is behind sends nothing for `idle` after a history"),
+        ])
     }
 
     /// Returns whether the last record before a backlog is dated only by the offset of its key, which a replay overestimates.
@@ -62,7 +86,7 @@ impl Case {
     }
 
     /// A record can then wait for those of other keys, so its delay is not that of its device.
-    pub(super) fn merges_skewed_units(&self) -> bool {
+    fn merges_skewed_units(&self) -> bool {
         let is_one_unit = self.is_one_session() || self.topics.len() == 1 && self.topics[0].partitions == 1;
         !is_one_unit && self.records.iter().any(|record| record.skew != 0)
     }
@@ -72,17 +96,17 @@ impl Case {
     }
 
     /// Commands are merged with other units only if a file has some, as a history does.
-    pub(super) fn has_queued_commands(&self) -> bool {
+    fn has_queued_commands(&self) -> bool {
         let is_queued = self.has_command_in(0..=self.start)
             || self.disturbances.iter().any(|disturbance| self.has_command_in(delayed_period(disturbance)));
         is_queued && !self.is_one_session() && !self.has_end() && self.history_ids == 0
     }
 
-    pub(super) fn has_command_in(&self, period: RangeInclusive<i64>) -> bool {
+    fn has_command_in(&self, period: RangeInclusive<i64>) -> bool {
         self.records.iter().any(|record| self.command_topic() == Some(record.topic) && period.contains(&record.time))
     }
 
-    pub(super) fn fired_results_meet_records(&self) -> bool {
+    fn fired_results_meet_records(&self) -> bool {
         let mut has_fired = false;
         let mut has_met = false;
         for feature in self.stages.iter().map(|stage| stage.feature) {
@@ -121,7 +145,14 @@ impl Case {
             && self.stages.iter().any(|stage| stage.feature.has_view_of_rows())
     }
 
-    pub(super) fn is_overdue(&self, disturbance: &Disturbance) -> bool {
+    /// Returns whether a broker is unreachable at some time.
+    fn has_outage(&self) -> bool {
+        let mut faults = self.disturbances.iter().map(|disturbance| disturbance.kind);
+        faults
+            .any(|kind| matches!(kind, DisturbanceKind::Network(fault) if !matches!(fault, NetworkFault::Stall { .. })))
+    }
+
+    fn is_overdue(&self, disturbance: &Disturbance) -> bool {
         let connector = match disturbance.kind {
             DisturbanceKind::Network(NetworkFault::Outage { connector }) => connector,
             DisturbanceKind::Network(NetworkFault::Disconnect { topic, .. }) => self.topics[topic].connector,
@@ -132,7 +163,7 @@ impl Case {
         self.connectors.len() > 1 && topics.any(|topic| disturbance.duration >= self.idle_of(topic))
     }
 
-    /// Returns whether an event is further out of order than `tolerance`, and another unit can hold the watermark.
+    /// Returns whether an event is further out of order than `tolerance`, and another unit or an outage can hold the watermark.
     fn races_watermark(&self, events: &[Record], tolerance: i64) -> bool {
         let mut clock = 0;
         let is_beyond = |event: &Record| {
@@ -141,7 +172,12 @@ impl Case {
         };
         // A worker learns that it has no partition only when it has connected.
         let is_shared = self.is_distributed() && self.connector_of(0) != Connector::Mqtt;
-        (self.topics.len() > 1 || self.topics[0].partitions > 1 || is_shared) && events.iter().any(is_beyond)
+        (self.topics.len() > 1
+            || self.topics[0].partitions > 1
+            || is_shared
+            || self.has_outage()
+            || self.history_ids > 0)
+            && events.iter().any(is_beyond)
     }
 
     fn emits_expiries(&self) -> bool {
@@ -162,12 +198,12 @@ impl Case {
     }
 }
 
-pub(super) fn first_that_applies<const N: usize>(exceptions: [(bool, &'static str); N]) -> Option<&'static str> {
+fn first_that_applies<const N: usize>(exceptions: [(bool, &'static str); N]) -> Option<&'static str> {
     exceptions.into_iter().find_map(|(applies, name)| applies.then_some(name))
 }
 
 /// Returns the period whose records may be queued afterwards.
-pub(super) fn delayed_period(disturbance: &Disturbance) -> RangeInclusive<i64> {
+fn delayed_period(disturbance: &Disturbance) -> RangeInclusive<i64> {
     let is_crash = matches!(disturbance.kind, DisturbanceKind::Restart(Shutdown::Crash, _));
     let start = if is_crash { 0 } else { disturbance.at };
     start..=disturbance.at + disturbance.duration

@@ -11,6 +11,9 @@
 //!
 //! For a fleet, each second of a duration stands for a [tick](super::fleet::Fleet::tick).
 
+use serde::de::Error;
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Property {
     /// Its results wait for the watermark.
@@ -87,7 +90,7 @@ impl Feature {
     }
 
     pub fn is_stateless(&self) -> bool {
-        self.has("= merge(") || self.has("= $IN .where(")
+        self.has("$S = merge(") || self.has("$S = $IN .where(")
     }
 
     pub fn reads_commands(&self) -> bool {
@@ -104,6 +107,20 @@ impl Feature {
 
     pub fn reads_rows(&self) -> bool {
         self.text.contains("Rows")
+    }
+}
+
+impl Serialize for Feature {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        self.text.serialize(serializer)
+    }
+}
+
+impl<'de> Deserialize<'de> for &'static Feature {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let text = String::deserialize(deserializer)?;
+        let feature = FEATURES.iter().chain(FLEET_FEATURES).find(|feature| feature.text == text);
+        feature.ok_or_else(|| D::Error::custom(format!("no feature has the text {text}")))
     }
 }
 

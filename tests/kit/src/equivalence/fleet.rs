@@ -6,6 +6,7 @@
 use super::features::Property;
 use super::input::Record;
 use super::{Case, FIRST_EVENT};
+use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
 pub const SECOND: i64 = 1_000;
@@ -22,7 +23,7 @@ pub const BUSY_TICKS: i64 = 2;
 /// The times after the first tick at which all devices report, if their clocks differ. This shows their offsets.
 pub(super) const ROLL_CALLS: [i64; 2] = [0, 100];
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Fleet {
     /// The unit of all durations and intervals: a second, a minute or an hour.
     pub tick: i64,
@@ -31,13 +32,13 @@ pub struct Fleet {
     pub command_topic: Option<usize>,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Watermark {
     Single,
     PerKey,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Clocks {
     /// All are right, and the input is ordered.
     Shared,
@@ -49,14 +50,14 @@ pub enum Clocks {
     Faulty(ClockFault),
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClockFault {
     pub key: i64,
     pub at: i64,
     pub kind: ClockFaultKind,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ClockFaultKind {
     /// One timestamp is this far ahead.
     Outlier(i64),

@@ -25,9 +25,6 @@ impl Case {
         case.draw_records(random);
         let history_end = case.draw_history(random);
         case.draw_program(random, false);
-        if case.history_exception().is_some() {
-            case.draw_program(random, false);
-        }
         let end = case.end();
         case.start = random.within(history_end..=end);
         case.layout = draw_layout(random);
@@ -107,12 +104,7 @@ impl Case {
         let is_keyed = |feature: &&Feature| feature.has("$BY") || feature.has("partition_by(k)");
         let is_simple = |feature: &&Feature| !feature.reads_rows() && !feature.has("per: k");
         let features: Vec<&Feature> = FEATURES.iter().filter(is_keyed).filter(is_simple).collect();
-        while case.stages.is_empty() || case.fired_results_meet_records() {
-            let length = random.pick(&[1, 1, 2, 2, 3]);
-            let stage =
-                |_| Stage { feature: random.pick(&features), is_keyed: true, seconds: random.within(2..=6), other: 0 };
-            case.stages = (0..length).map(stage).collect();
-        }
+        case.draw_keyed_stages(random, &features);
         case.start = if is_backlog { end + 1_000 } else { FIRST_EVENT - 1_000 };
         case.layout = Layout { workers: random.pick(&[2, 2, 3]), ..draw_layout(random) };
         case.burst = random.pick(&[0, 400, 400]);
@@ -120,6 +112,14 @@ impl Case {
         let faults = random.pick(&[0, 1, 1]);
         case.draw_network_faults(random, faults, end);
         case
+    }
+
+    pub(super) fn draw_keyed_stages(&mut self, random: &mut Random, features: &[&'static Feature]) {
+        let other = self.topics.len() - 1;
+        for _ in 0..random.pick(&[1, 1, 2, 2, 3]) {
+            let feature = random.pick(features);
+            self.stages.push(Stage { feature, is_keyed: true, seconds: random.within(2..=6), other });
+        }
     }
 
     fn draw_topics(&mut self, random: &mut Random, is_backlog: bool, is_parallel: bool) {
@@ -153,11 +153,9 @@ impl Case {
             streams.iter().copied().filter(|topic| *topic == first || is_parallel || random.percent(60)).collect();
         let others: Vec<usize> = streams.iter().copied().filter(|of| *of != first || streams.len() == 1).collect();
         self.idle = random.percent(10).then(|| random.pick(&[2_000, 30_000]));
-        self.table_options = random.pick(&["", "", "", " .delete_when(v == 0)", " .ttl(8s)"]);
-        let allows_exception = random.percent(10);
+        self.table_options = random.pick(&["", "", "", " .delete_when(v == 0)", " .ttl(8s)"]).into();
         let length = random.pick(&[2, 2, 2, 3, 3, 4, 5]);
-        // Some inputs and options leave no chain without an exception.
-        for _ in 0..200 {
+        while self.stages.is_empty() || self.stages.iter().any(|stage| stage.feature.reads_rows()) != has_table {
             self.stages.clear();
             while self.stages.len() < length {
                 let feature: &Feature = &FEATURES[random.below(FEATURES.len())];
@@ -174,14 +172,10 @@ impl Case {
                     other: random.pick(&others),
                 });
             }
-            let reads_rows = self.stages.iter().any(|stage| stage.feature.reads_rows());
-            if reads_rows == has_table && (allows_exception || !self.fired_results_meet_records()) {
-                return;
-            }
         }
     }
 
-    fn draw_records(&mut self, random: &mut Random) {
+    pub(super) fn draw_records(&mut self, random: &mut Random) {
         // Each unit occurs as often as its share of the input.
         let mut units = Vec::new();
         for (topic, of) in self.topics.iter().enumerate() {
@@ -272,14 +266,9 @@ impl Case {
                 NetworkFault::Disconnect { topic, partition },
                 NetworkFault::Stall { topic, partition },
             ]));
-            let mut disturbance = Disturbance { at, duration: random.pick(&[3, 14, 14, 35]) * self.tick(), kind };
-            if random.percent(75) {
-                while self.is_overdue(&disturbance) {
-                    disturbance.duration /= 2;
-                }
-            }
-            self.disturbances.push(disturbance);
-            at += disturbance.duration + 1;
+            let duration = random.pick(&[3, 7, 14, 35]) * self.tick();
+            self.disturbances.push(Disturbance { at, duration, kind });
+            at += duration + 1;
         }
     }
 }

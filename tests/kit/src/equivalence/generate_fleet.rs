@@ -1,6 +1,5 @@
 //! Draws a case with a fleet from a seed.
 
-use super::exceptions::delayed_period;
 use super::features::{FEATURES, FLEET_FEATURES, Feature, Property, keyed_features};
 use super::fleet::{ClockFault, ClockFaultKind, Clocks, DAY, Fleet, HOUR, MINUTE, SECOND, Watermark};
 use super::generate::draw_layout;
@@ -210,60 +209,24 @@ impl Case {
             45..60 if self.clocks() == Clocks::Shared => {
                 |stages| stages.iter().any(|stage| stage.feature.reads_other())
             }
-            60..75 if !self.has_key_clocks() && self.out_of_order == 0 => {
-                |stages| stages.iter().any(|stage| stage.feature.emits_changes())
-            }
+            60..75 => |stages| stages.iter().any(|stage| stage.feature.emits_changes()),
             _ => |_| true,
         };
-        let allows_exception = random.percent(8);
-        self.draw_chain(random, |case| {
-            let is_exact = !case.raise_meets_boundary() && !case.changes_wait_at_end();
-            is_wanted(&case.stages) && is_exact || allows_exception
-        });
+        self.draw_chain(random, |case| is_wanted(&case.stages));
     }
 
     fn draw_input_and_run(&mut self, random: &mut Random) {
         let is_backlog = random.percent(35);
-        let allows_exception = random.percent(8);
-        let kinds = if allows_exception { &LIVE_CONNECTORS } else { self.draw_exact_connectors(random, is_backlog) };
+        let kinds = if is_backlog && random.percent(60) { &[Connector::Files][..] } else { &LIVE_CONNECTORS };
         self.draw_sources(random, kinds);
-        if self.clocks() != Clocks::Shared && !allows_exception {
-            self.topics[0].partitions = 1;
-        }
         self.draw_devices(random);
         self.start = if is_backlog { self.with_witnesses().end() + SECOND } else { self.first_tick() - SECOND };
         self.layout = draw_layout(random);
         self.draw_restarts(random, self.end());
         let faults = random.pick(&[0, 0, 1]);
         self.draw_network_faults(random, faults, self.end());
-        if !allows_exception {
-            self.avoid_order_exceptions();
-        }
         if random.percent(25) {
             self.recorded_from = Some(random.within(0..=self.end()));
-        }
-    }
-
-    fn draw_exact_connectors(&self, random: &mut Random, is_backlog: bool) -> &'static [Connector] {
-        let reads_commands = self.stages.iter().any(|stage| stage.feature.reads_commands());
-        let reads_other = self.stages.iter().any(|stage| stage.feature.reads_other());
-        if self.clocks() != Clocks::Shared && (reads_commands || reads_other) {
-            &[Connector::Mqtt]
-        } else if is_backlog && (reads_commands || random.percent(60)) {
-            &[Connector::Files]
-        } else {
-            &LIVE_CONNECTORS
-        }
-    }
-
-    fn avoid_order_exceptions(&mut self) {
-        if self.connectors == [Connector::Mqtt] && (self.merges_skewed_units() || self.has_queued_commands()) {
-            self.change_layouts(|layout| layout.workers = 1);
-        }
-        if self.has_queued_commands() {
-            let mut disturbances = std::mem::take(&mut self.disturbances);
-            disturbances.retain(|disturbance| !self.has_command_in(delayed_period(disturbance)));
-            self.disturbances = disturbances;
         }
     }
 

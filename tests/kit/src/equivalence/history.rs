@@ -1,7 +1,6 @@
 //! Which results a history mutes, by the tables in docs/language/history.md.
 
 use super::Case;
-use super::exceptions::first_that_applies;
 use super::features::{Feature, Property};
 use super::fleet::{Clocks, SECOND};
 use super::input::{Record, RecordKind};
@@ -62,24 +61,14 @@ impl Case {
         (0..self.topics.len()).filter_map(|topic| self.history_end(topic)).fold(self.start, i64::min)..self.start
     }
 
-    /// Returns why the results around the end of the history cannot be predicted.
-    pub fn history_exception(&self) -> Option<&'static str> {
-        if self.history_ids == 0 {
-            return None;
-        }
-        let has = |applies: fn(&Feature) -> bool| self.stages.iter().any(|stage| applies(stage.feature));
+    /// Returns whether the time of each result around the end of the history shows if it is muted.
+    pub fn has_evident_muting(&self) -> bool {
         let crossing = self.crossing_records();
-        let exceptions = [
-            (self.raise_meets_boundary(), "the raise at the end can meet a boundary of a reader"),
-            (self.raises_tie_at_end(), "the raises of several keys tie with their results at the end"),
-            (self.changes_wait_at_end(), "changes of a table wait for the watermark at the end"),
-            (self.lagging_key_is_idle(), "a key that is behind becomes idle before its first live event"),
-            (!crossing.is_empty() && has(hides_causes), "live records precede the end, and change state at it"),
-            (crossing.iter().any(|record| self.may_meet_deadline(record)), "a result has two possible causes"),
-            (self.has_gap && self.has_key_clocks(), "the gap of a key ends by its own clock"),
-            (self.has_gap && has(restarts_after_gap), "a period begins again after the gap"),
-        ];
-        first_that_applies(exceptions)
+        let hides_causes = self.stages.iter().any(|stage| hides_causes(stage.feature));
+        !(self.raise_meets_boundary()
+            || self.raises_tie_at_end()
+            || self.changes_wait_at_end()
+            || crossing.iter().any(|record| hides_causes || self.may_meet_deadline(record)))
     }
 
     fn crossing_records(&self) -> Vec<&Record> {
@@ -98,7 +87,7 @@ impl Case {
 
     /// The model raises active alarms a few nanoseconds after the end, which these readers could notice. A state window that the raise
     /// closes is both a window up to the end and a result of live input.
-    pub(super) fn raise_meets_boundary(&self) -> bool {
+    fn raise_meets_boundary(&self) -> bool {
         const READERS: [&str; 10] =
             [".alarm(", "table ", "join(", "session", "within", "over:", "ttl", "max:", "time_avg", "while_same"];
         let mut readers = self.stages.iter().skip_while(|stage| !stage.feature.is_alarm()).skip(1);
@@ -117,7 +106,7 @@ impl Case {
     }
 
     /// Sinks then get earlier rows, followed by changes that are dated before the end.
-    pub(super) fn changes_wait_at_end(&self) -> bool {
+    fn changes_wait_at_end(&self) -> bool {
         let waits = |feature: &Feature| feature.is(Property::Fires) || feature.is(Property::Sorts);
         let mut waiting = self.stages.iter().skip_while(|stage| !waits(stage.feature));
         let has_two_ends = self.fleet.is_some() && self.stages.iter().any(|stage| stage.feature.reads_other());
@@ -131,14 +120,6 @@ impl Case {
         let has_deadline_at_end = self.fleet.is_some() && self.records.iter().any(is_due_at_end);
         (self.has_key_clocks() || self.out_of_order > 0 || has_two_ends || has_deadline_at_end)
             && waiting.any(|stage| stage.feature.emits_changes())
-    }
-
-    fn lagging_key_is_idle(&self) -> bool {
-        let is_idle = |pair: &[Record]| {
-            let is_cut = self.is_historical(&pair[0]) && !self.is_historical(&pair[1]);
-            is_cut && pair[0].skew != 0 && pair[1].time - pair[0].time >= self.idle_of(0)
-        };
-        self.keys().into_iter().any(|key| self.readings(key).windows(2).any(is_idle))
     }
 
     pub(super) fn history_is_well_formed(&self) -> bool {
@@ -156,8 +137,4 @@ impl Case {
 /// Returns whether the time of a result may differ from that of the record that causes it.
 pub(super) fn hides_causes(feature: &Feature) -> bool {
     feature.is_alarm() || ["table ", ".window(2)", ".window(3,", "while_same"].iter().any(|text| feature.has(text))
-}
-
-fn restarts_after_gap(feature: &Feature) -> bool {
-    feature.conclusion().is_some_and(|conclusion| conclusion.restarts())
 }

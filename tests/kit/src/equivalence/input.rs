@@ -1,11 +1,12 @@
 //! The records of a case, and their merge by event time. It shares no code with the engine's merge.
 
 use super::{Case, Connector};
+use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, VecDeque};
 
 pub(super) const TEN_YEARS: i64 = 3_650 * 86_400_000;
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RecordKind {
     Valid,
     /// A row that exists before the first start. MQTT retains it.
@@ -13,9 +14,11 @@ pub enum RecordKind {
     FutureRow,
     /// A record that becomes a dead letter.
     Invalid,
+    /// A record of a type that no stream reads. It only moves the clock, and shows disorder.
+    Unread,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Record {
     pub topic: usize,
     pub partition: usize,
@@ -46,12 +49,13 @@ impl Record {
         let timestamp = origin.map(|origin| format!(r#","ts":{}"#, origin + time)).unwrap_or_default();
         match self.kind {
             RecordKind::Invalid => format!(r#"{{"event_type":"E{topic}","k":"none","id":{id}}}"#),
+            RecordKind::Unread => format!(r#"{{"event_type":"Unread","id":{id}{timestamp}}}"#),
             _ => format!(r#"{{"event_type":"E{topic}","k":{key},"v":{value},"id":{id}{timestamp}}}"#),
         }
     }
 
     pub fn usable_time(&self) -> Option<i64> {
-        matches!(self.kind, RecordKind::Valid | RecordKind::InitialRow).then_some(self.time)
+        matches!(self.kind, RecordKind::Valid | RecordKind::InitialRow | RecordKind::Unread).then_some(self.time)
     }
 }
 

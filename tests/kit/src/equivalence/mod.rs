@@ -1,4 +1,4 @@
-//! A case: a program, its input, and a way to run it. Uses only `std`, so that the tests on real processes can include it.
+//! A case: a program, its input, and a way to run it.
 //!
 //! Times are ms from an origin that the runner chooses. A record is published at about its event time.
 
@@ -10,6 +10,7 @@ mod generate;
 mod generate_fleet;
 pub mod history;
 pub mod input;
+mod jitter;
 pub mod program;
 pub mod schedule;
 
@@ -17,12 +18,13 @@ use fleet::Fleet;
 use input::Record;
 use program::Stage;
 use schedule::{Disturbance, Layout};
+use serde::{Deserialize, Serialize};
 
 /// Tables have had a second to load by this time. Earlier rows exist before the first start.
 pub const FIRST_EVENT: i64 = 10_000;
 const KEYS: i64 = 3;
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Connector {
     Mqtt,
     Kafka,
@@ -32,14 +34,14 @@ pub enum Connector {
 }
 
 /// Topic `i` has the events of type `E<i>`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Topic {
     pub connector: usize,
     pub partitions: usize,
     pub is_table: bool,
 }
 
-#[derive(Clone, Debug, Default, PartialEq)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Case {
     pub seed: u64,
     pub connectors: Vec<Connector>,
@@ -48,13 +50,15 @@ pub struct Case {
     /// The topics whose merge the first stage reads.
     pub head: Vec<usize>,
     pub stages: Vec<Stage>,
-    pub table_options: &'static str,
+    pub table_options: String,
     pub out_of_order: i64,
     pub idle: Option<i64>,
     /// Whether payloads have no timestamps. If so, there is a single MQTT connector.
     pub is_untimed: bool,
     /// Whether each key has one partition, and the source says so.
     pub is_partitioned: bool,
+    /// Whether the keys have their own producers, with jitter and offsets that their units have shown before.
+    pub is_jittered: bool,
     /// Set if each key is a device, and no stage mixes the keys.
     pub fleet: Option<Fleet>,
     /// Only the order within each unit matters; see [`Case::merged`].
@@ -95,7 +99,11 @@ impl Case {
 
     /// Returns whether the case has what its checks assume. Shrinking must keep that.
     pub fn is_well_formed(&self) -> bool {
-        !self.stages.is_empty() && !self.head.is_empty() && self.fleet_is_well_formed() && self.history_is_well_formed()
+        !self.stages.is_empty()
+            && !self.head.is_empty()
+            && self.fleet_is_well_formed()
+            && self.history_is_well_formed()
+            && self.jitter_is_well_formed()
     }
 
     pub fn connector_of(&self, topic: usize) -> Connector {

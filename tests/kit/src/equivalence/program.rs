@@ -3,6 +3,7 @@
 use super::features::{Feature, Property};
 use super::fleet::{HOUR, MINUTE};
 use super::{Case, Connector};
+use serde::{Deserialize, Serialize};
 
 const SUMS: &str = ".aggregate(g: min(k), n: count(), s: sum(v), i: sum(id), f: sum(v * 0.1)) \
                     .emit(k: g ?? 0, v: s % 10, id: i, n, f: round(f, 4))";
@@ -15,7 +16,7 @@ const KEYED_LASTS: &str =
 const ORDERS: &str =
     r#".select(k, duration: 5s, command: if v < 6 then "shelve" else if v < 9 then "acknowledge" else "unshelve")"#;
 
-#[derive(Clone, Copy, Debug, PartialEq)]
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Stage {
     pub feature: &'static Feature,
     pub is_keyed: bool,
@@ -51,8 +52,11 @@ impl Case {
             lines.push(format!("stream Head = merge({head})"));
             head = "Head".into();
         }
-        let (sums, lasts) =
-            if self.fleet.is_some() || self.is_partitioned { (KEYED_SUMS, KEYED_LASTS) } else { (SUMS, LASTS) };
+        let (sums, lasts) = if self.fleet.is_some() || self.is_partitioned || self.is_jittered {
+            (KEYED_SUMS, KEYED_LASTS)
+        } else {
+            (SUMS, LASTS)
+        };
         for (index, stage) in self.stages.iter().enumerate() {
             let input = self.stage_before(index).map_or(head.clone(), |before| format!("S{before}"));
             let text = (stage.feature.text.replace("$SUMS", sums).replace("$LASTS", lasts))

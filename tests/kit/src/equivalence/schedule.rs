@@ -2,9 +2,10 @@
 
 use super::input::{Record, RecordKind};
 use super::{Case, FIRST_EVENT};
+use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Layout {
     pub workers: usize,
     pub threads: usize,
@@ -20,7 +21,7 @@ impl Default for Layout {
     }
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Shutdown {
     /// A graceful stop with a final checkpoint.
     Stop,
@@ -30,7 +31,7 @@ pub enum Shutdown {
 }
 
 /// Publishers are not affected.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum NetworkFault {
     /// All connectors are down.
     CommonOutage,
@@ -49,14 +50,14 @@ pub enum NetworkFault {
     },
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum DisturbanceKind {
     Restart(Shutdown, Layout),
     Network(NetworkFault),
 }
 
 /// A restart or network fault. Only disturbances of different kinds overlap.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Disturbance {
     pub at: i64,
     pub duration: i64,
@@ -92,6 +93,11 @@ impl Case {
                 change(layout);
             }
         }
+    }
+
+    /// Returns the case as one thread runs it without a fault.
+    pub fn undisturbed(&self) -> Case {
+        Case { layout: Layout::default(), disturbances: Vec::new(), recorded_from: None, ..self.clone() }
     }
 
     pub fn is_distributed(&self) -> bool {

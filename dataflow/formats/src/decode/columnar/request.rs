@@ -77,7 +77,17 @@ impl ColumnRequest {
 impl Decoder {
     pub fn column_request(&self, reading: &TopicReading) -> ColumnRequest {
         let tables = &self.tables;
-        let is_whole = tables.has_whole_records || reading.0.iter().any(|of| of.form != MessageForm::default());
+        let has_plain_time = |table: &InputTable| {
+            table.computed_time.is_none() && !table.time_name.as_ref().is_some_and(|name| name.contains(['.', '[']))
+        };
+        let has_forms = reading.0.iter().any(|of| of.form != MessageForm::default());
+        let has_only_times = tables.has_only_times && tables.inputs.iter().all(has_plain_time);
+        let is_whole = has_forms || tables.has_whole_records && !has_only_times;
+        let is_needed = |name: &String| {
+            !has_only_times
+                || NAMED.contains(&name.as_str())
+                || tables.inputs.iter().any(|table| table.time_name.as_deref() == Some(name))
+        };
         let fields = || tables.inputs.iter().flat_map(|table| &table.fields);
         let untyped = reading.0.first().and_then(|form| {
             let table = &tables.inputs[form.untyped.input?? as usize];
@@ -118,7 +128,7 @@ impl Decoder {
         ColumnRequest {
             checked: checked.map(|field| (field.name.clone(), field.ty.clone())).collect(),
             fallback_times: time.map(|time| (time, fallbacks.collect())),
-            names: (!is_whole).then(|| tables.key_names().collect()),
+            names: (!is_whole).then(|| tables.key_names().filter(is_needed).collect()),
             types: declared.map(|field| (field.name.clone(), field.ty.clone())).collect(),
             used_as_text: tables.inputs.iter().flat_map(|table| table.used_as_text.clone()).collect(),
             has_zone: tables.declared.iter().any(|of| of.times.has_zone()),

@@ -166,7 +166,7 @@ pub fn context(mut sequence: Sequence, out_of_order: i64) -> OperatorContext {
         streams: vec![Stream {
             name: "S".into(),
             node: ports,
-            clock: vec![ClockTerm { input: None, delay: out_of_order }],
+            clock: vec![ClockTerm { input: None, delay: out_of_order, is_explicit: true }],
             used: true,
             span: Default::default(),
         }],

@@ -143,6 +143,13 @@ impl TrendDetector {
         self.due.keys().next().map(|end| i128::from(*end)).into_iter().chain(self.keys.due()).min()
     }
 
+    /// Returns whether one of a straggler's windows has fired, or its key has a later record.
+    pub fn is_late(&self, incoming: &IncomingRecord, watermark: i64) -> bool {
+        let time = incoming.time();
+        self.plan.grid.first_end(time.into()) <= watermark.into()
+            || self.keys.active(&incoming.batch.keys, incoming.row) > Some(time)
+    }
+
     pub fn take(
         &mut self,
         incoming: &IncomingRecord,

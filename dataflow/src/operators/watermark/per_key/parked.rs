@@ -55,7 +55,7 @@ pub fn restored(
     }
     let mut from = SnapshotReader::new(&state, 0, 1);
     let watermark = from.take_front::<SavedWatermark>()?.now();
-    let clock = RestoredClock { watermark, gaps: Gaps::EMPTY };
+    let clock = RestoredClock { watermark, records: watermark, gaps: Gaps::EMPTY };
     let mut operator = build_operator(context).map_err(SnapshotError::Incompatible)?;
     operator.restore(&from.with_clock(&clock), context)?;
     Ok(operator)

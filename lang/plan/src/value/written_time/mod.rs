@@ -18,10 +18,10 @@ use fixed_format::FixedFormat;
 use jiff::civil::{Date, DateTime, Time, date};
 use jiff::fmt::strtime::{self, BrokenDownTime};
 use jiff::fmt::temporal::{DateTimeParser, Pieces};
-use jiff::tz::{Offset, TimeZone, TimeZoneDatabase};
+use jiff::tz::{Disambiguation, Offset, TimeZone, TimeZoneDatabase};
 use jiff::{SignedDuration, Timestamp, ToSpan};
 use serde::{Deserialize, Serialize};
-use std::ops::RangeInclusive;
+use std::ops::{Range, RangeInclusive};
 use std::sync::Arc;
 
 const NS_PER_MS: i64 = 1_000_000;
@@ -101,6 +101,16 @@ pub struct TimeReader {
     is_unusual: bool,
     /// See [`TimeReader::with_open_ends`].
     has_open_ends: bool,
+    occurrence: Occurrence,
+}
+
+/// How to read a local time that occurs twice.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[allow(missing_docs)]
+pub enum Occurrence {
+    #[default]
+    First,
+    Second,
 }
 
 impl TimeUnit {
@@ -168,6 +178,7 @@ impl TryFrom<TimeNotation> for TimeReader {
             lacks_year: lacks_year == Some(true),
             is_unusual,
             has_open_ends: false,
+            occurrence: Occurrence::First,
         })
     }
 }
@@ -182,6 +193,18 @@ impl TimeReader {
     /// Sets whether to recognize the sentinel dates that databases use for open-ended periods, such as 9999-12-31.
     pub fn with_open_ends(self, has_open_ends: bool) -> TimeReader {
         TimeReader { has_open_ends, ..self }
+    }
+
+    /// Sets how to read a local time that occurs twice.
+    pub fn with_occurrence(self, occurrence: Occurrence) -> TimeReader {
+        TimeReader { occurrence, ..self }
+    }
+
+    fn in_zone(&self, zone: &TimeZone, local: DateTime) -> Result<Timestamp, jiff::Error> {
+        zone.to_ambiguous_timestamp(local).disambiguate(match self.occurrence {
+            Occurrence::First => Disambiguation::Compatible,
+            Occurrence::Second => Disambiguation::Later,
+        })
     }
 
     /// Returns whether an invalid timestamp is a sentinel for an unbounded start or end.
@@ -199,27 +222,28 @@ impl TimeReader {
     pub fn local(&self, ns: i64) -> Option<i64> {
         let Some(zone) = &self.zone else { return Some(ns) };
         let local = Offset::UTC.to_datetime(Timestamp::from_nanosecond(ns.into()).ok()?);
-        in_range(zone.to_timestamp(local).ok()?).ok()
+        in_range(self.in_zone(zone, local).ok()?).ok()
     }
 
     pub fn has_zone(&self) -> bool {
         self.zone.is_some()
     }
 
-    /// Returns the second occurrence of a time's local time, if that occurs twice and this is the first.
-    pub fn second_occurrence(&self, ns: i64) -> Option<i64> {
-        let zone = self.zone.as_ref()?;
-        let local = zone.to_datetime(Timestamp::from_nanosecond(ns.into()).ok()?);
-        in_range(zone.to_ambiguous_timestamp(local).later().ok()?).ok().filter(|later| *later > ns)
+    /// Returns a period around a time in which none is the first occurrence of a local time. Shortly before the offset
+    /// changes, it does not contain that time.
+    pub fn unrepeated_around(&self, ns: i64) -> Range<i64> {
+        let (Some(zone), Ok(time)) = (&self.zone, Timestamp::from_nanosecond(ns.into())) else {
+            return i64::MIN..i64::MAX;
+        };
+        let start = zone.preceding(time).next().and_then(|change| in_range(change.timestamp()).ok());
+        let end = zone.following(time).next().and_then(|change| in_range(change.timestamp() - MAX_REPEATED).ok());
+        start.unwrap_or(i64::MIN)..end.unwrap_or(i64::MAX)
     }
 
-    /// Returns whether any of these times can have a [second occurrence](TimeReader::second_occurrence).
-    pub fn may_repeat(&self, times: &[i64]) -> bool {
-        let Some(zone) = &self.zone else { return false };
-        let Some((first, last)) = times.iter().min().zip(times.iter().max()) else { return false };
-        let transition =
-            Timestamp::from_nanosecond((*first).into()).ok().and_then(|first| zone.following(first).next());
-        transition.is_some_and(|next| next.timestamp().as_nanosecond() - i128::from(*last) <= MAX_REPEATED.as_nanos())
+    /// Returns whether the local time at this time occurs again.
+    pub fn occurs_again(&self, ns: i64) -> bool {
+        let (Some(zone), Ok(time)) = (&self.zone, Timestamp::from_nanosecond(ns.into())) else { return false };
+        zone.to_ambiguous_timestamp(zone.to_datetime(time)).later().is_ok_and(|later| later > time)
     }
 
     /// Returns whether numbers are days since 1970-01-01.
@@ -283,7 +307,7 @@ impl TimeReader {
     fn of_fixed_format(&self, text: &str) -> Option<i64> {
         let moment = match self.fixed_format.as_ref()?.parse(text.as_bytes())? {
             (local, Some(offset)) => offset.to_timestamp(local),
-            (local, None) => self.zone.as_ref()?.to_timestamp(local),
+            (local, None) => self.in_zone(self.zone.as_ref()?, local),
         };
         in_range(moment.ok()?).ok()
     }
@@ -367,7 +391,7 @@ impl TimeReader {
         };
         let moment = match (offset, &self.zone) {
             (Some(offset), _) => offset.to_timestamp(local),
-            (None, Some(zone)) => zone.to_timestamp(local),
+            (None, Some(zone)) => self.in_zone(zone, local),
             (None, None) => return Err(TimeProblem::Zone),
         };
         in_range(moment.map_err(|_| TimeProblem::Range)?)
@@ -407,7 +431,7 @@ impl TimeReader {
         let local = add_days(parts.to_datetime().ok()?, days)?;
         let zone = self.zone.as_ref()?;
         match abbreviation {
-            None => zone.to_timestamp(local).ok(),
+            None => self.in_zone(zone, local).ok(),
             Some(abbreviation) => abbreviated(zone, local, abbreviation),
         }
     }

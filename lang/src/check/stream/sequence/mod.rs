@@ -31,9 +31,8 @@ use super::record::shape::RecordShape;
 use crate::ast::{AstOp, ExprKind, Ident, PatternDecl, StepTarget, StreamDecl, StreamSource};
 use crate::check::expression::Parameters;
 use crate::diagnostic::Diagnostic;
-use crate::plan::{ClockTerm, InputId, MatchSkip, NodeId, Op, Sequence, SequenceEvent, StepGroup, StreamId};
+use crate::plan::{ClockTerm, MatchSkip, NodeId, Op, Sequence, SequenceEvent, StepGroup, StreamId};
 use elements::DraftElements;
-use indexmap::IndexMap;
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
@@ -69,7 +68,7 @@ pub(super) struct DraftSequence {
     /// Patterns that are used as steps, which is an error.
     pub patterns: HashSet<Arc<str>>,
     /// The longest delay of each input.
-    clock: IndexMap<Option<InputId>, i64>,
+    clock: Vec<ClockTerm>,
     /// The parts of a match.
     pub matched: MatchShape,
     pub groups: Vec<StepGroup>,
@@ -86,7 +85,7 @@ impl DraftSequence {
             slots: HashMap::new(),
             step_names: HashSet::new(),
             patterns: HashSet::new(),
-            clock: IndexMap::new(),
+            clock: Vec::new(),
             matched: MatchShape::new(composite, MatchKind::Sequence, event),
             groups: Vec::new(),
             untils: Vec::new(),
@@ -98,10 +97,7 @@ impl DraftSequence {
         if let Some(&port) = self.ports.get(&node) {
             return port;
         }
-        for term in clock {
-            let delay = self.clock.entry(term.input).or_insert(term.delay);
-            *delay = term.delay.max(*delay);
-        }
+        self.clock = super::source::join_clocks(std::mem::take(&mut self.clock), clock);
         let port = count(self.inputs.len());
         self.ports.insert(node, port);
         self.inputs.push(SequenceInput { node, shape: shape.clone(), names: vec![name.clone()] });
@@ -149,10 +145,6 @@ impl DraftSequence {
             None => self.matched.push(part),
         }
     }
-
-    fn clock(&self) -> Vec<ClockTerm> {
-        self.clock.iter().map(|(&input, &delay)| ClockTerm { input, delay }).collect()
-    }
 }
 
 impl<'s, 'a: 's> Streams<'s, 'a> {
@@ -194,7 +186,7 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
         let alternatives = self.steps(&elements, &mut draft);
         let nots = self.negations(ast, &elements, &mut draft);
         let key = self.sequence_keys(ast, pattern, &mut draft);
-        let clock = draft.clock();
+        let clock = draft.clock.clone();
         let mut sequence = Sequence {
             alternatives,
             nots,

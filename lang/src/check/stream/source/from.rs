@@ -146,17 +146,15 @@ impl Chain<'_, '_> {
     }
 
     /// Removes `on_disconnect:` from `params`.
-    fn disconnect_is_gap(&mut self, connector: u32, params: &mut Params, args: &[Arg]) -> bool {
-        let Some((value, span)) = take_param(params, "on_disconnect").zip(argument_span(args, "on_disconnect")) else {
-            return false;
-        };
+    fn disconnect_is_gap(&mut self, connector: u32, params: &mut Params, args: &[Arg]) -> Option<bool> {
+        let (value, span) = take_param(params, "on_disconnect").zip(argument_span(args, "on_disconnect"))?;
         let is_gap = match &*to_text(&value) {
             "gap" => true,
             "wait" => false,
             _ => {
                 let help = "\"gap\" if events are lost while the connection is down, and \"wait\" if they are queued";
                 self.expressions.report_invalid_argument("on_disconnect", "\"gap\" or \"wait\"", help, span);
-                return false;
+                return None;
             }
         };
         let kind = self.expressions.connectors[connector as usize].kind.clone();
@@ -165,7 +163,7 @@ impl Chain<'_, '_> {
                 Diagnostic::new("E0304", span, format!("a {kind} source has no connection that loses events"));
             self.expressions.report(problem.help("remove on_disconnect:"));
         }
-        is_gap
+        Some(is_gap)
     }
 
     fn warn_of_followed_table(&mut self, connector: u32, params: &Params, word: &Ident) {

@@ -49,7 +49,10 @@ impl NamedSource {
 pub(super) fn join_clocks(mut terms: Vec<ClockTerm>, more: &[ClockTerm]) -> Vec<ClockTerm> {
     for term in more {
         match terms.iter_mut().find(|known| known.input == term.input) {
-            Some(known) => known.delay = known.delay.max(term.delay),
+            Some(known) => {
+                known.delay = known.delay.max(term.delay);
+                known.is_explicit |= term.is_explicit;
+            }
             None => terms.push(term.clone()),
         }
     }
@@ -122,7 +125,7 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
             node,
             shape,
             names: vec![name.name.clone()],
-            clock: vec![ClockTerm { input: Some(input), delay: 0 }],
+            clock: vec![ClockTerm::of(Some(input))],
             event: Some(name.name.clone()),
             is_late: false,
             revised: false,
@@ -165,7 +168,7 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
             }
             StreamSource::Timer(word, args) => {
                 let record = self.timer(ast, *word, args, stream);
-                (record, vec![ClockTerm { input: None, delay: 0 }], None)
+                (record, vec![ClockTerm::of(None)], None)
             }
             StreamSource::Unsupported(word) => {
                 let message = format!("source {} is not supported yet", word.name);

@@ -62,6 +62,7 @@ impl Chain<'_, '_> {
         let delay = table.clock.iter().map(|term| term.delay).max().unwrap_or_default();
         for term in &mut self.clock {
             term.delay = term.delay.max(delay);
+            term.is_explicit |= delay > 0;
         }
         self.graph.nodes[self.record.node as usize].op = Op::Lookup(Lookup {
             key: key.unwrap_or_default(),
