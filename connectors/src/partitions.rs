@@ -98,6 +98,12 @@ pub trait Partitions {
     /// Returns whether a position has changed without a message since the last call.
     fn has_advanced(&self) -> bool;
 
+    /// Returns whether a partition has got a start since the last call that a restart would choose anew. Until that call, it
+    /// offers no records.
+    fn has_unstored_start(&self) -> bool {
+        false
+    }
+
     /// Returns when the server was last asked for the end offsets that it has reported.
     fn confirmed(&self) -> Option<Instant>;
 

@@ -263,6 +263,8 @@ pub(super) struct PartitionBuffers {
     pub is_complete: bool,
     /// Whether a position has changed without a record.
     pub has_advanced: bool,
+    /// See [`Partitions::has_unstored_start`](crate::partitions::Partitions::has_unstored_start).
+    pub has_unstored_start: bool,
     /// See [`Partitions::take_incomplete`](crate::partitions::Partitions::take_incomplete).
     pub incomplete: Vec<PartitionId>,
     /// The stored positions of edited filters, until their successors have their own.

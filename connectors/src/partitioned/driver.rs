@@ -216,6 +216,7 @@ impl<S: LogServer> Driver<S> {
             let predecessors = |id: &PartitionId| -> Vec<&PartitionPosition> {
                 earlier.iter().filter(|position| S::overlaps(&position.id.topic, &id.topic)).collect()
             };
+            let mut has_unstored_start = false;
             for (id, offset) in new.iter().zip(&mut offsets) {
                 let rewinds =
                     config.filters.iter().any(|filter| filter.rewinds() && S::overlaps(&filter.text, &id.topic));
@@ -229,6 +230,7 @@ impl<S: LogServer> Driver<S> {
                     || skips && config.has_checkpoints && self.is_newly_matched(id)
                 {
                     *offset = None;
+                    has_unstored_start |= skips && config.has_checkpoints;
                 }
             }
             if known.is_empty() && offsets.iter().any(Option::is_some) {
@@ -262,7 +264,9 @@ impl<S: LogServer> Driver<S> {
                 let position = heirs.remove(&id).unwrap_or(PartitionPosition { id, offset, ..Default::default() });
                 shared.add(position, ends.get(index).copied());
             }
-            shared.buffers.lock().has_advanced = true;
+            let mut buffers = shared.buffers.lock();
+            buffers.has_advanced = true;
+            buffers.has_unstored_start |= has_unstored_start;
         }
         if S::Log::GROWS || listed.len() == config.filters.len() {
             // A narrowed filter must not be read again if the edit is rolled back.

@@ -133,7 +133,9 @@ impl Partitions for PartitionedSource {
         let now = Instant::now();
         self.read(|buffers| {
             for index in 0..buffers.partitions.len() {
-                if let records @ [_, ..] = buffers.offer(index, &self.shared.ledger, now) {
+                if !buffers.has_unstored_start
+                    && let records @ [_, ..] = buffers.offer(index, &self.shared.ledger, now)
+                {
                     offer(index, records);
                 }
             }
@@ -163,6 +165,10 @@ impl Partitions for PartitionedSource {
 
     fn has_advanced(&self) -> bool {
         std::mem::take(&mut self.shared.buffers.lock().has_advanced)
+    }
+
+    fn has_unstored_start(&self) -> bool {
+        std::mem::take(&mut self.shared.buffers.lock().has_unstored_start)
     }
 
     fn take_incomplete(&self) -> Vec<crate::partitions::PartitionId> {

@@ -22,12 +22,7 @@ impl LiveIntake {
 
     /// Polls endpoints until one has input.
     pub(super) fn fill(&self, state: &mut IntakeState, now: Instant) {
-        if !state.unstored_sources.is_empty()
-            && let Some((checkpoints, chunk)) = self.parts.checkpoints.as_ref().zip(state.attached_at)
-            && checkpoints.covers(chunk)
-        {
-            state.unstored_sources.clear();
-        }
+        self.update_unstored(state);
         for _ in 0..state.sources.len() {
             let index = state.turn;
             state.turn = (state.turn + 1) % state.sources.len();
@@ -46,6 +41,30 @@ impl LiveIntake {
         if state.next_ready().is_none() && state.sources.iter().any(OpenSource::skipped_last_batch) {
             self.parts.wakers.wake();
         }
+    }
+
+    fn update_unstored(&self, state: &mut IntakeState) {
+        let checkpoints = self.parts.checkpoints.as_ref();
+        if !state.unstored_sources.is_empty() && checkpoints.is_some_and(|of| of.covers(state.unstored_since)) {
+            state.unstored_sources.clear();
+        }
+        for index in 0..state.sources.len() {
+            let source = &state.sources[index];
+            if source.messages().is_some_and(|of| of.partitioned().is_some_and(|of| of.has_unstored_start())) {
+                let sources = source.sources();
+                self.wait_until_stored(state, &sources);
+            }
+        }
+    }
+
+    /// Pauses sources until a checkpoint has their positions.
+    pub(super) fn wait_until_stored(&self, state: &mut IntakeState, sources: &[u32]) {
+        let Some(checkpoints) = self.parts.checkpoints.as_ref().filter(|of| !of.is_on_demand()) else { return };
+        state.unstored_sources.extend(sources);
+        state.unstored_since = state.seq;
+        state.dirty = true;
+        checkpoints.hurry();
+        checkpoints.demand();
     }
 
     fn fill_alone(&self, state: &mut IntakeState, index: usize, now: Instant) {

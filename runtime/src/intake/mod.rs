@@ -154,8 +154,8 @@ pub struct LiveIntake {
 struct IntakeState {
     sources: Vec<OpenSource>,
     merged: Option<Box<MergedSources>>,
-    /// The number of the first chunk after the sources were attached.
-    attached_at: Option<u64>,
+    /// Whether the sources have been attached.
+    is_attached: bool,
     /// The next inlet to poll.
     turn: usize,
     ready: VecDeque<(u32, ChunkBody)>,
@@ -169,9 +169,11 @@ struct IntakeState {
     position: LivePosition,
     /// By inlet, the last message that was cut into a chunk.
     taken: Vec<Receipt>,
-    /// The sources that start at the end of their files. They wait until that position is stored, because a restart would
+    /// The sources that start at the end of their input. They wait until that position is stored, because a restart would
     /// otherwise skip records that already have results.
     unstored_sources: Vec<u32>,
+    /// The first chunk that has their positions.
+    unstored_since: u64,
     /// Whether input has arrived since the last barrier.
     dirty: bool,
     /// The last chunk with injected events, and when it was cut.
@@ -259,7 +261,7 @@ impl LiveIntake {
         let state = IntakeState {
             sources: Vec::new(),
             merged: None,
-            attached_at: None,
+            is_attached: false,
             turn: 0,
             ready: VecDeque::new(),
             clock_chunks: VecDeque::new(),
@@ -273,6 +275,7 @@ impl LiveIntake {
             position: from,
             taken: Vec::new(),
             unstored_sources: Vec::new(),
+            unstored_since: 0,
             dirty: false,
             last_injected: None,
             is_full: false,
@@ -337,15 +340,14 @@ impl LiveIntake {
                     // Until they are stored, a restart would skip what is written or rotated from now on.
                     if let Some(checkpoints) = &self.parts.checkpoints {
                         checkpoints.hurry();
-                        if text.starts_at_end && !checkpoints.is_on_demand() {
-                            state.unstored_sources.push(text.source());
-                            checkpoints.demand();
-                        }
+                    }
+                    if text.starts_at_end {
+                        self.wait_until_stored(&mut state, &[text.source()]);
                     }
                 }
             }
             state.merged = self.merge(&sources, self.routes_after_history(&state)).map(Box::new);
-            (state.sources, state.attached_at) = (sources, Some(state.seq));
+            (state.sources, state.is_attached) = (sources, true);
             self.begin_backlogs(&mut state);
             self.begin_histories(&mut state);
             self.update_hold(&state);
@@ -357,7 +359,7 @@ impl LiveIntake {
     pub fn takes_input(&self) -> bool {
         let is_open = {
             let state = self.state.lock();
-            state.attached_at.is_some() && !state.is_state_full && !state.tickets.is_state_full
+            state.is_attached && !state.is_state_full && !state.tickets.is_state_full
         };
         is_open && (self.parts.gate)() && !self.member().is_some_and(|member| member.is_any_full())
     }

@@ -255,7 +255,7 @@ impl LiveIntake {
         let has_ended = || {
             let is_secondary = self.member().is_some_and(|member| member.layout().process > 0);
             let clocks = self.clocks.lock();
-            state.attached_at.is_some()
+            state.is_attached
                 && !state.tickets.is_time_requested
                 && clocks.ending().next().is_none()
                 && (clocks.all_ended(&LiveIntake::passive_sources(state, clocks.has_timers()))

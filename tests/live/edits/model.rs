@@ -75,6 +75,8 @@ stream Trailing{s} = In{s} {watermark} .where(meter == "a") .partition_by(meter)
 {comment}stream Totals{s} = In{s} .where(meter == "a") .remember(total: (prev(total) ?? 0) + pulses) .emit(seq, total) {to}
 stream Main{s} = In{s} .where(meter == "a")
 stream Clock{s} = Main{s} .window(1m) .aggregate(newest: max(seq)) .emit(seq: newest + 1, reached_by: {number}) {to}
+stream Strict{s} = Main{s} .watermark(out_of_order: 0s) .window(1m) .aggregate(newest: max(seq))
+    .emit(seq: newest + 1, taken_by: {number}) {to}
 stream Overdue{s} = Main{s} where pulses > {step} as first -> not Main{s} where pulses == 1 .within({within})
     .emit(seq: first.seq, overdue: {minutes}) {to}
 stream Peaks{s} = Main{s} where pulses > {step} as first -> Main{s} where pulses == 10 as peak .within({within})
@@ -126,15 +128,15 @@ struct Deadlines {
 
 impl Deadlines {
     /// `revision` has read the reading, and under `clocked` the watermark has reached it. That is later if another meter lags.
-    /// Sequences and joins wait for the watermark. The others take a reading at once, and keep what the watermark has not expired.
-    fn read(&mut self, seq: u64, revision: &Revision, clocked: &Revision) {
+    /// Sequences wait for the watermark. Joins do so without its tolerance, until `taken`, and the others take a reading at once.
+    /// They keep what the watermark has not expired.
+    fn read(&mut self, seq: u64, revision: &Revision, taken: &Revision, clocked: &Revision) {
         let Deadlines { absences, rises, held, session, remembered, results } = self;
         let mut emit = |field, result| results.entry(field).or_default().push(result);
         for first in absences.extract_if(.., |first| seq - *first > clocked.within) {
             emit("overdue", [first, clocked.within]);
         }
         rises.retain(|first| seq - first <= clocked.within);
-        held.retain(|earlier| seq - earlier <= clocked.join_window);
         if let Some([opened, newest]) = session.take_if(|[_, newest]| seq - *newest > revision.gap.max(clocked.gap)) {
             emit("opened", [newest, opened]);
         }
@@ -151,11 +153,13 @@ impl Deadlines {
         }
         let is_high = |seq| pulses(seq) >= 6;
         if is_high(seq) || pulses(seq) <= 2 {
-            for partner in held.iter().filter(|earlier| is_high(**earlier) != is_high(seq)) {
+            let pairs = |earlier: &&u64| is_high(**earlier) != is_high(seq) && seq - **earlier <= taken.join_window;
+            for partner in held.iter().filter(pairs) {
                 emit("partner", [seq, *partner]);
             }
             held.push(seq);
         }
+        held.retain(|earlier| seq - earlier <= clocked.join_window);
         if is_high(seq) {
             session.get_or_insert([seq; 2])[1] = seq;
             emit(
@@ -199,11 +203,14 @@ pub fn check_results(revisions: &[Revision], outputs: &Outputs, last: u64) {
     let mut total = 0;
     let mut deadlines = Deadlines::default();
     outputs.wait_for(|result| result["reached_by"].is_u64() && result["seq"] == last + MAX_DELAY);
-    let reached_by = outputs.distinct_rows(["seq", "reached_by"], |result| result["reached_by"].is_u64());
-    let reached_by = BTreeMap::from_iter(reached_by.into_iter().map(|[seq, number]| (seq, number)));
+    let [taken_by, reached_by] = ["taken_by", "reached_by"].map(|field| {
+        let rows = outputs.distinct_rows(["seq", field], |result| result[field].is_u64());
+        BTreeMap::from_iter(rows.into_iter().map(|[seq, number]| (seq, &revisions[number as usize])))
+    });
     for [seq, _, number] in counts(outputs, "a") {
         let revision = &revisions[number as usize];
-        deadlines.read(seq, revision, reached_by.get(&seq).map_or(revision, |number| &revisions[*number as usize]));
+        let [taken, clocked] = [&taken_by, &reached_by].map(|by| by.get(&seq).copied().unwrap_or(revision));
+        deadlines.read(seq, revision, taken, clocked);
         if pulses(seq) >= revision.min_pulses {
             let window = windows.entry(seq / revision.window).or_insert([0, 0]);
             *window = [seq, window[1] + pulses(seq)];
