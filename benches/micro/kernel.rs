@@ -129,7 +129,7 @@ fn items() -> Vec<(&'static str, Expr)> {
             "n * 2 + 1",
             binary(BinOp::Add, binary(BinOp::Mul, column(2), Expr::Const(Value::Int(2))), Expr::Const(Value::Int(1))),
         ),
-        ("n / 7", binary(BinOp::Div, column(2), Expr::Const(Value::Int(7)))),
+        ("n / 7", binary(BinOp::TruncDiv, column(2), Expr::Const(Value::Int(7)))),
         ("n * 0.5", binary(BinOp::Mul, column(2), float(0.5))),
         ("mixed * 2.0", binary(BinOp::Mul, column(5), float(2.0))),
         ("round(t, 1)", Expr::Call(Builtin::Round, vec![column(0), Expr::Const(Value::Int(1))])),

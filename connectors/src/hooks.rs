@@ -84,8 +84,6 @@ pub enum Incident {
     /// A sink has refused all of its latest outputs, until [`Incident::Accepting`].
     Refusing(String),
     Accepting,
-    /// A null has made the body of an output null, or a part of it.
-    NullBody(String),
 }
 
 /// May block.

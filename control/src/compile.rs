@@ -51,10 +51,16 @@ pub struct CompiledProgram {
     pub stateful: bool,
     /// The connectors of the cluster that it uses, by name, as they were when it was compiled.
     pub connectors: BTreeMap<String, ConnectorSpec>,
+    /// They include errors if only an earlier release would have deployed it.
     pub warnings: Vec<DiagnosticView>,
 }
 
 impl CompiledProgram {
+    /// Returns the first error. The program then keeps running if it is deployed, but cannot be deployed anew.
+    pub fn refusal(&self) -> Option<&DiagnosticView> {
+        self.warnings.iter().find(|problem| problem.is_error())
+    }
+
     /// Returns why it cannot have several replicas. Workers refuse further sources, which released coordinators accept.
     pub fn single_replica_reason(&self) -> Option<String> {
         if self.stateful {
@@ -131,8 +137,18 @@ impl ProgramCompiler {
         ProgramCompiler { cache: Mutex::default(), rules }
     }
 
-    /// Compiles a program for deployment, which also validates its endpoints.
+    /// Compiles a new program for deployment, which also validates its endpoints.
     pub fn admit(
+        &self,
+        source: &Arc<str>,
+        connectors: &BTreeMap<String, StoredConnector>,
+    ) -> Result<Arc<CompiledProgram>, Vec<DiagnosticView>> {
+        let program = self.readmit(source, connectors)?;
+        if program.refusal().is_some() { Err(program.warnings.clone()) } else { Ok(program) }
+    }
+
+    /// Like [`ProgramCompiler::admit`], for a program that is deployed already.
+    pub fn readmit(
         &self,
         source: &Arc<str>,
         connectors: &BTreeMap<String, StoredConnector>,
@@ -168,7 +184,7 @@ impl ProgramCompiler {
         (self.rules.of_connector)(&connector)
     }
 
-    /// Compiles a program, or returns all its diagnostics. A cached result is valid while its connectors are unchanged.
+    /// Compiles a stored program, or returns all its diagnostics. A cached result is valid while its connectors are unchanged.
     pub fn compile(
         &self,
         source: &Arc<str>,
@@ -177,10 +193,10 @@ impl ProgramCompiler {
         if let Some(program) = self.cache.lock().get(source, connectors) {
             return Ok(program);
         }
-        let (compiled, registered) = self.front_end(source, connectors);
+        let (mut compiled, registered) = self.front_end(source, connectors);
         let marks = LineMarks::of(source);
         let problems = marks.relocated(problems(&compiled.diagnostics, &compiled.sources));
-        let Some(mut plan) = compiled.plan else { return Err(problems) };
+        let Some(mut plan) = compiled.take_stored_plan() else { return Err(problems) };
         marks.relocate_operators(&mut plan);
         let program = Arc::new(program(plan, &registered, connectors, problems));
         self.cache.lock().put(source.clone(), program.clone());

@@ -157,6 +157,7 @@ impl Input {
         loop {
             reader.limit(self.pace.records());
             let Some(part) = reader.next(&mut supply).map_err(unreadable)? else { return Ok(()) };
+            reader.require_columns(&self.decoder, Some(&target.reading)).map_err(unreadable)?;
             let mut decoded = self.decode(target, &part)?;
             let (_, warnings) = reader.take_notes(&self.decoder, Some(&target.reading));
             decoded.advice.extend(warnings);

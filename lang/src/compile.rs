@@ -58,12 +58,21 @@ pub struct Compiled {
     pub plan: Option<Plan>,
     /// The plan of a valid program that uses a feature this build does not support yet (E0900). For display only.
     pub draft: Option<Plan>,
+    /// The plan of a program with errors that 0.5.0 did not have. If it is deployed already, it keeps running.
+    pub refused: Option<Plan>,
     /// All errors and warnings, in source order.
     pub diagnostics: Vec<Diagnostic>,
     /// The source files that the diagnostics' spans refer to, indexed by file number.
     pub sources: Vec<SourceText>,
     /// The names of its constants.
     pub constants: Vec<Arc<str>>,
+}
+
+impl Compiled {
+    /// Takes the plan of a program that has been deployed or recorded.
+    pub fn take_stored_plan(&mut self) -> Option<Plan> {
+        self.plan.take().or(self.refused.take())
+    }
 }
 
 /// Compiles a program.
@@ -73,7 +82,7 @@ pub fn compile(text: &str, options: &CompileOptions) -> Compiled {
     if loaded.syntax_error().is_some() {
         let mut diagnostics = loaded.diagnostics;
         diagnostics.sort_by_key(|problem| problem.span);
-        return Compiled { plan: None, draft: None, diagnostics, sources: loaded.sources, constants };
+        return Compiled { plan: None, draft: None, refused: None, diagnostics, sources: loaded.sources, constants };
     }
     if let Some(given) = options.constants
         && constants.iter().any(|name| given.contains_key(&**name))
@@ -86,14 +95,17 @@ pub fn compile(text: &str, options: &CompileOptions) -> Compiled {
     let sources = std::mem::take(&mut loaded.sources);
     let (mut plan, problems) = check_loaded(&loaded, &sources, options, Problems::default());
     let diagnostics = problems.finish();
-    let errors = || diagnostics.iter().filter(|problem| problem.severity == Severity::Error);
-    let is_valid = errors().all(|problem| problem.code == "E0900");
-    let is_runnable = errors().next().is_none();
-    if is_valid {
-        plan.written = crate::written::operators(&plan, &loaded.items(), &sources);
+    if let Some(plan) = &mut plan {
+        plan.written = crate::written::operators(plan, &loaded.items(), &sources);
     }
-    let (plan, draft) = if is_runnable { (Some(plan), None) } else { (None, is_valid.then_some(plan)) };
-    Compiled { plan, draft, diagnostics, sources, constants }
+    let errors =
+        Vec::from_iter(diagnostics.iter().filter(|problem| problem.severity == Severity::Error).map(|of| of.code));
+    let compiled = Compiled { plan: None, draft: None, refused: None, diagnostics, sources, constants };
+    match errors[..] {
+        [] => Compiled { plan, ..compiled },
+        ["E0900", ..] => Compiled { draft: plan, ..compiled },
+        _ => Compiled { refused: plan, ..compiled },
+    }
 }
 
 /// Compiles a program with other texts for its files.
@@ -112,7 +124,7 @@ pub(crate) fn check_loaded(
     sources: &[SourceText],
     options: &CompileOptions,
     mut problems: Problems,
-) -> (Plan, Problems) {
+) -> (Option<Plan>, Problems) {
     let line = |span: Span| {
         let Some(source) = sources.get(usize::from(span.file)) else { return String::new() };
         let line = source.position(span.start).line;

@@ -106,8 +106,8 @@ def test_invalid_rows_are_dead_letters() -> None:
 
 
 @pytest.mark.filterwarnings("ignore::rarog.RarogWarning")
-def test_missing_time_column_warns() -> None:
-    with pytest.warns(rarog.RarogWarning, match="no column is named timestamp"):
+def test_missing_time_column_is_an_error() -> None:
+    with pytest.raises(rarog.InputError, match="no column for the event time of Payment"):
         rarog.compile(SUMS.split("\n")[2]).run({"Payment": payments(3).rename(columns={"ts": "when"})})
 
 
@@ -170,7 +170,11 @@ def test_merged_rows_keep_their_own_fields() -> None:
         "B": pa.table({"ts": times[1::2], "tags": [["x"]] * 100, "key": ["b"] * 100}),
     }
     program = rarog.compile(text)
-    as_dicts = {name: frame.to_pylist() for name, frame in frames.items()}
+    # An empty cell is an absent field.
+    as_dicts = {
+        name: [{key: value for key, value in row.items() if value is not None} for row in frame.to_pylist()]
+        for name, frame in frames.items()
+    }
     assert program.run(frames).to_json_lines() == program.run(as_dicts).to_json_lines()
 
 

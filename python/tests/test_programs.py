@@ -129,7 +129,7 @@ def test_restored_sessions_agree_with_a_run(convert: Any) -> None:
     for start in range(0, 42, 7):
         rows += session.push(convert(clicks(range(start, start + 7))))
         session = program.session(state=session.snapshot())
-    session.push(convert([{"user": "untimed"}]))
+    session.push([{"user": "untimed"}])
     expected = program.run([*clicks(range(42)), {"user": "untimed"}])
     rows += session.finish()
     assert [(row["user"], row["n"]) for row in rows] == [(row["user"], row["n"]) for row in expected]

@@ -28,5 +28,5 @@ pub fn plan(source: &str, cluster_connectors: &[rarog_lang::plan::Connector]) ->
         codecs: codec::infos(),
         ..CompileOptions::default()
     };
-    compile(source, &options).plan
+    compile(source, &options).take_stored_plan()
 }

@@ -156,8 +156,8 @@ fn plan(ComparedProgram { source, connectors }: ComparedProgram) -> Result<Plan,
     };
     let cluster_connectors = &connectors.iter().map(connector).collect::<Result<Vec<_>, _>>()?;
     let options = CompileOptions { cluster_connectors, connector_kinds, codecs: codec::infos(), ..Default::default() };
-    let compiled = compile(&source, &options);
-    let plan = compiled.plan.ok_or_else(|| {
+    let mut compiled = compile(&source, &options);
+    let plan = compiled.take_stored_plan().ok_or_else(|| {
         let errors =
             problems(&compiled.diagnostics, &compiled.sources).into_iter().filter(|problem| problem.is_error());
         let errors = errors.map(|error| format!("{} in line {}: {}", error.code, error.line, error.message));

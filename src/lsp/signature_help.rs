@@ -115,7 +115,7 @@ mod tests {
             (".emit(a: name.substring(1, ", "j?: int"),
             (".emit(a: coalesce(a, b, c, ", "…"),
             (".emit(a: hour(t, time_zone: ", "time_zone: str = \"UTC\""),
-            (".emit(a: sum(", "array: [number]"),
+            (".emit(a: sum(", "array: [number or duration]"),
             (".aggregate(a: sum(", "x: number"),
             (".filter(", "condition"),
             (".alarm(when: abs(v) > 1, repeat: ", "repeat:"),

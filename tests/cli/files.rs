@@ -76,11 +76,22 @@ Reading;2026-01-01T08:02:00Z;s3;-3;
 fn untyped_rows_default_to_only_event_type() {
     let scratch = Scratch::new("untyped");
     let input =
-        scratch.file("export.csv", "at,device,celsius\n2026-01-01T08:00:05Z,hall,20\n2026-01-01T08:00:25Z,hall,22\n");
+        scratch.file("export.csv", "ts,device,celsius\n2026-01-01T08:00:05Z,hall,20\n2026-01-01T08:00:25Z,hall,22\n");
     let program =
         scratch.file("p.vpl", "stream Mean = Reading .window(1m) .aggregate(mean: avg(celsius)) .emit(mean)\n");
     let finished = rarog(&["run", &program, "--input", &input]).exits(0);
     assert!(finished.stdout.contains("\"mean\":21.0"), "{}\n{}", finished.stdout, finished.stderr);
+}
+
+#[test]
+fn file_without_the_column_of_the_time_or_a_key_is_an_error() {
+    let scratch = Scratch::new("vital-columns");
+    let program = "event R: device: str, ts: timestamp\nstream S = R .partition_by(device) .window(1m) .aggregate(n: count()) .emit(n)";
+    let program = scratch.file("p.vpl", program);
+    for (header, missing) in [("at,device", "event time"), ("ts,sensor", "device")] {
+        let input = scratch.file("export.csv", format!("{header}\n2026-01-01T08:00:05Z,hall\n"));
+        rarog(&["run", &program, "--input", &input]).exits(2).stderr_has(&["no column", missing]);
+    }
 }
 
 #[test]

@@ -127,7 +127,7 @@ fn alarm_does_not_wait_for_the_history_of_another_stream() {
         let program = format!(
             "{READING}{}event Other {{ at: timestamp }}
 stream Hot = R.from(new, history: old){watermark}.alarm(when: n > 4).emit(alarm)
-stream Never = Other.from(other_new, history: other_old).window(5s).aggregate(n: count()).where(n < 0).emit(n)",
+stream Never = Other.from(other_new, history: other_old).window(5s).aggregate(n: count()).where(n > 1000000).emit(n)",
             connectors.concat()
         );
         let finished = run(&scratch, &program, &[], &[]).exits(0);

@@ -94,9 +94,9 @@ fn reserved_address_space_does_not_fail_a_small_pipeline() {
     cluster.rarog(&["status"]).exits(0);
 }
 
-/// Each event builds a string of 256 MiB, for which a worker has no address space.
-const KILLER: &str = "fn long(seq: int) -> int:\n    var text = \"reading\" + to_string(seq % 10)\n    for i in 0..25:\n        \
-                      text := text + text\n    return len(text)\n\nconnector load = generator(rate: 1)\n\
+/// Each event builds a string of 256 MB in one call, which cannot be interrupted. A worker has no address space for it.
+const KILLER: &str = "fn long(seq: int) -> int:\n    let text = pad_left(to_string(seq), 16000, \"x\")\n    \
+                      return len(replace(text, \"x\", text))\n\nconnector load = generator(rate: 1)\n\
                       stream Long = SensorReading\n    .from(load)\n    .where(long(seq) > 0)\n    .emit(seq)\n";
 
 #[test]

@@ -18,10 +18,10 @@ fn results_show_the_payload() {
         (".to(b, body: [n, {room: room}])", r#"[7,{"room":"a b"}]"#),
         (".to(b, body: null)", ""),
         (r#".to(b, body: f"{{{n + 1}}} {"q"}{room.len()}")"#, "{8} q3"),
-        (r#".to(b, body: f"{n} {[1][n]}")"#, ""),
+        (r#".to(b, body: f"{n} {[1][n]}")"#, "7 null"),
         (r#".select(room, value: n).to(b, format: "text")"#, "7"),
         (r#".select(room).to(b, format: "text")"#, "a b"),
-        (r#".select(a: "=x", b: null, c: "1,2").to(b, format: "csv")"#, "'=x,,\"1,2\""),
+        (r#".select(a: "=x", b: null, c: "1,2").to(b, format: "csv")"#, "=x,,\"1,2\""),
         (r#".select(room, n, x).to(b, format: "influx", tags: [room])"#, "R,room=a\\ b n=7i,x=7.0 2000000"),
         (r#".select(room, n).to(b, format: "influx", measurement: room)"#, "a\\ b n=7i 2000000"),
     ] {
@@ -33,7 +33,7 @@ fn results_show_the_payload() {
 }
 
 #[test]
-fn inapplicable_formats_warn_and_use_json() {
+fn inapplicable_formats_are_refused() {
     let scratch = Scratch::new("unusable-formats");
     for operators in [
         r#".select(room, n).to(b, format: "nonsense")"#,
@@ -42,12 +42,7 @@ fn inapplicable_formats_warn_and_use_json() {
         r#".from(b, topic: "t", format: "protobuf").select(room, n).to(b)"#,
     ] {
         let program = scratch.file("p.vpl", format!("{HEAD}{operators}"));
-        let finished = rarog_with(&["run", &program, "--input", "-"], EVENT).exits(0).stderr_has(&["W0205"]);
-        assert!(
-            finished.stdout.ends_with("\"data\":{\"room\":\"a b\",\"n\":7}}\n"),
-            "{operators}: {}",
-            finished.stdout
-        );
+        rarog(&["check", &program]).exits(1).stderr_has(&["E0802"]);
     }
 }
 
@@ -82,43 +77,40 @@ fn test_cases_read_csv_and_compare_payloads() {
     rarog(&["test", &scratch.path("")]).exits(1);
 }
 
-/// Returns the log of a run over an event without `x` and a complete one.
-fn log_of_nulls(operators: &str) -> String {
+/// Returns the results of a run over an event without `x` and a complete one.
+fn results_of_nulls(operators: &str) -> String {
     let scratch = Scratch::new("null-bodies");
     let functions = "fn note(v: any):\n    if v > 100:\n        return null\n    return f\"{v}\"\n";
     let program = scratch.file("p.vpl", format!("{functions}{HEAD}{operators}"));
     let events = EVENT.replace(",\"x\":7", "") + EVENT;
-    rarog_with(&["run", &program, "--input", "-"], &events).exits(0).stderr
+    rarog_with(&["run", &program, "--input", "-"], &events).exits(0).stdout
 }
 
 #[test]
-fn nulls_in_bodies_are_counted_and_name_their_field() {
-    for (operators, warning) in [
-        (r#".to(b, body: f"{room}: {round(x, 1)} °C")"#, "x is null, so the body for b is empty"),
-        (r#".to(b, body: {text: f"{room ?? "?"} {x}"})"#, "x is null, so the body for b has no value for text"),
-        (".to(b, body: [{a: {b: x}, end: null}])", "x is null, so the body for b has no value for [0].a.b"),
-        (".to(b, body: if n > 1 then x + 1.0 else null)", "x is null, so the body for b is empty"),
-        (".to(b, body: note(x))", "x is null, so the body for b is empty"),
-        (".to(b, body: n / to_int(x ?? 0.0))", "is null, so the body for b is empty"),
-        (".select(m: {a: [1, x]}).to(b, body: m)", "m.a[1] is null"),
-        (r#".select(value: x).to(b, format: "text")"#, "value is null, so the body for b is empty"),
-        (r#".emit(text: f"{x} °C").to(b)"#, "text is null, so the body for b has no value for text"),
-        (r#".emit(text: f"{x} °C")"#, "the result has no text, because a value in that text is null"),
-        (r#".alert(message: f"{room} {x}")"#, "x is null, so the message of .alert"),
-        (r#".alert(message: "{room} {x}")"#, "x is null, so the message of .alert"),
-        (".alert(body: {x: x})", "x is null, so the body for .alert has no value for x"),
+fn bodies_that_a_null_would_empty_are_errors() {
+    for operators in [
+        r#".to(b, body: room + ": " + to_string(x))"#,
+        r#".to(b, body: {text: "at " + to_string(x)})"#,
+        ".to(b, body: if n > 1 then x + 1.0 else null)",
+        ".to(b, body: n / to_int(x ?? 0.0))",
+        r#".select(value: x).to(b, format: "text")"#,
     ] {
-        let log = log_of_nulls(operators);
-        assert_eq!(log.matches(warning).count(), 1, "{operators}: {log}");
-        assert!(log.contains("outputs with a null body, member or message: 1\n"), "{operators}: {log}");
+        let results = results_of_nulls(operators);
+        assert_eq!(
+            results.matches("\"payload_error\":\"a null has emptied the body").count(),
+            1,
+            "{operators}: {results}"
+        );
     }
 }
 
 #[test]
-fn literal_nulls_in_bodies_are_meant() {
+fn literal_nulls_templates_and_null_members_are_sent() {
     for operators in [
         ".to(b)",
         ".to(b, body: null)",
+        r#".to(b, body: f"{room}: {round(x, 1)} °C")"#,
+        ".to(b, body: [{a: {b: x}, end: null}])",
         r#".to(b, body: if x > 9.0 then f"{x}" else null)"#,
         ".to(b, body: [{room: room, end: if n > 9 then n else null}])",
         ".to(b, body: {x: x ?? null, y: x ?? 0.0})",
@@ -126,7 +118,7 @@ fn literal_nulls_in_bodies_are_meant() {
         ".emit(room, text: if n > 9 then room else null).where(room != \"\").to(b, body: text)",
         ".emit(n)\ntable T = R .key(room)\nstream C = T.changes().to(b, body: {old: before})",
     ] {
-        let log = log_of_nulls(operators);
-        assert!(!log.contains("is null") && !log.contains("null body"), "{operators}: {log}");
+        let results = results_of_nulls(operators);
+        assert!(!results.contains("payload_error"), "{operators}: {results}");
     }
 }

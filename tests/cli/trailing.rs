@@ -102,45 +102,46 @@ fn misuse_names_the_way_out() {
 }
 
 #[test]
-fn carried_values_outlast_nulls_and_filters() {
+fn carried_values_outlast_nulls_and_filters_only_without_gaps() {
     let values = ["1", "null", "null", "4", "8"];
     for (options, expected) in [
-        ("over: 2s", json!([0.0, 1.0, 2.0, 2.0, 5.0])),
-        ("over: 2s, carry: false", json!([0.0, 1.0, 0.0, 0.0, 4.0])),
+        ("over: 2s", json!([0.0, 1.0, 1.0, 0.0, 4.0])),
+        ("over: 2s, gaps: false", json!([0.0, 1.0, 2.0, 2.0, 5.0])),
+        ("over: 2s, gaps: false, carry: false", json!([0.0, 1.0, 0.0, 0.0, 4.0])),
         ("over: 2s, gaps: true", json!([0.0, 1.0, 1.0, 0.0, 4.0])),
         ("over: 2s, where: v < 4, gaps: false", json!([0.0, 1.0, 2.0, 2.0, 2.0])),
-        ("over: 2", json!([0.0, 1.0, 1.0, 1.0, 4.0])),
-        ("over: 2, current: false", json!([0.0, 1.0, 2.0, 2.0, 5.0])),
+        ("over: 2, gaps: false", json!([0.0, 1.0, 1.0, 1.0, 4.0])),
+        ("over: 2, gaps: false, current: false", json!([0.0, 1.0, 2.0, 2.0, 5.0])),
     ] {
         assert_item(&format!("integral(v, per: 1s, {options})"), &values, expected);
     }
 }
 
 #[test]
-fn functions_that_hold_values_warn_of_what_they_leave_out() {
-    for (operators, warning) in [
-        (".remember(x: time_avg(v, over: 1m))", Some("W0531")),
-        (".remember(x: time_avg(v, over: 1m, carry: true))", None),
-        (".remember(x: time_avg(v, over: 1m, carry: false))", None),
-        (".remember(x: time_in(v > 0, over: 1m))", None),
-        (".window(8h) .aggregate(x: time_in(v > 0))", Some(".window(…, empty: 3d)")),
-        (".window(calendar: \"month\") .aggregate(x: integral(v, per: 1h))", Some("W0530")),
-        (".window(8h, empty: 3d) .aggregate(x: time_in(v > 0))", None),
-        (".window(8h) .aggregate(x: time_avg(v))", None),
-        (".window(session: 1m) .aggregate(x: time_in(v > 0))", None),
-        (".window(session: 1m) .aggregate(x: time_in(v > 0, where: v < 9))", Some("W0515")),
-        (".window(session: 1m) .aggregate(x: time_in(v))", Some("has skipped a number")),
-        (".window(session: 1m) .aggregate(x: time_in(w > 0))", Some("time_in in S has got a null")),
+fn functions_that_hold_values_say_what_they_would_leave_out() {
+    for (operators, code, text) in [
+        (".remember(x: time_avg(v, over: 1m))", 0, None),
+        (".window(8h) .aggregate(x: time_in(v > 0))", 1, Some(".window(…, empty: 3d)")),
+        (".window(calendar: \"month\") .aggregate(x: integral(v, per: 1h))", 1, Some("E0824")),
+        (".window(8h, empty: 3d) .aggregate(x: time_in(v > 0))", 0, None),
+        (".window(8h, empty: 0s) .aggregate(x: time_in(v > 0))", 0, None),
+        (".window(8h) .aggregate(x: time_avg(v))", 0, None),
+        (".window(session: 1m) .aggregate(x: time_in(v > 0, where: v < 9))", 0, None),
+        (".window(session: 1m) .aggregate(x: time_in(v > 0, where: tag == \"t\"))", 1, Some("E0821")),
+        (".window(session: 1m) .aggregate(x: time_in(v))", 0, Some("has skipped a number")),
     ] {
-        let stderr = command(&["run"], operators, &[(1, "a", "1")]).exits(0).stderr;
-        assert!(warning.map_or(!stderr.contains("W05"), |text| stderr.contains(text)), "{operators}: {stderr}");
+        let stderr = command(&["run"], operators, &[(1, "a", "1")]).exits(code).stderr;
+        assert!(text.map_or(!stderr.contains("W05"), |text| stderr.contains(text)), "{operators}: {stderr}");
     }
 }
 
 #[test]
 fn why_shows_the_carried_record() {
     let events = [(1, "a", "1001"), (2, "a", "1002"), (3, "a", "null"), (9, "a", "1004")];
-    for operators in [".remember(x: time_in(v > 0, over: 5s))", ".window(5s) .aggregate(x: time_in(v > 0))"] {
+    for operators in [
+        ".remember(x: time_in(v > 0, over: 5s, gaps: false))",
+        ".window(5s, empty: 0s) .aggregate(x: time_in(v > 0, gaps: false))",
+    ] {
         let why = command(&["why", "--result", "last"], operators, &events).exits(0).stdout;
         assert_eq!(["1001", "1002", "1004"].map(|value| why.contains(value)), [false, true, true], "{why}");
     }

@@ -42,7 +42,7 @@ struct TimedInput {
 struct DefinedAlarm {
     /// The id and time of the latest reading.
     latest: Option<(usize, i64)>,
-    /// With `record: "decisive"`, the id of the last reading that had a value.
+    /// Without `record: "latest"`, the id of the last reading that had a value.
     decisive: Option<usize>,
     true_since: Option<i64>,
     /// The cause, and when it was raised.
@@ -189,7 +189,7 @@ impl AlarmRule {
         let arguments = [
             self.has_when.then(|| "when: v > 5".into()),
             self.has_clear.then(|| "clear: v < 3 or v > 7".into()),
-            self.is_decisive.then(|| "record: \"decisive\"".into()),
+            (self.has_when && !self.is_decisive).then(|| "record: \"latest\"".into()),
             duration("delay", self.has_when.then_some(self.delay)),
             duration("repeat", self.repeat),
             duration("silent", self.silent),
@@ -197,8 +197,8 @@ impl AlarmRule {
         format!(
             "event A: k: int, v: int, id: int\nevent B: k: int, command: str, duration: str\n\
              stream S = A .watermark(out_of_order: {}s) .partition_by(k) .alarm({}, commands: B)\n\
-             .emit(k, result: [(millis(event_time()) - {BEGIN}) / 1000, alarm, id, alarm_cause, \
-             (millis(alarm_since) - {BEGIN}) / 1000, alarm_reminders])\n",
+             .emit(k, result: [to_int((millis(event_time()) - {BEGIN}) / 1000), alarm, id, alarm_cause, \
+             to_int((millis(alarm_since) - {BEGIN}) / 1000), alarm_reminders])\n",
             self.out_of_order,
             arguments.into_iter().flatten().collect::<Vec<String>>().join(", ")
         )

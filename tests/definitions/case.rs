@@ -7,6 +7,7 @@ use crate::definitions::engine::{self, EngineOutput, Refused, Setting};
 use crate::definitions::events::{Event, Format};
 use crate::definitions::program::{Program, Source};
 use crate::definitions::record::Output;
+use crate::definitions::sums;
 use crate::definitions::text::vpl;
 use rarog_lang::input_end::InputEnd;
 
@@ -71,7 +72,7 @@ impl Case {
 
     /// Returns the reference model's output lines and late record count, or `None` if the case is too expensive.
     pub fn expected(&self, end: InputEnd) -> Option<(String, usize)> {
-        let outcome = define::run(&self.program, &self.events, end)?;
+        let outcome = define::run(&sums::typed(&self.program), &self.events, end)?;
         Some((outcome.outputs.iter().map(Output::line).collect(), outcome.late))
     }
 }

@@ -2,6 +2,7 @@
 //!
 //! Times are in ms. Records arrive out of order, and those of time windows also later than `out_of_order` allows.
 
+use crate::definitions::engine::has_error;
 use crate::definitions::generate;
 use crate::definitions::per_key::{BEGIN, Reading, assert_same, lines, run};
 use crate::definitions::run::{SEED, seeds};
@@ -10,7 +11,7 @@ use rarog_testkit::Random;
 const KEYS: usize = 3;
 
 const TOTALS: &str = "[millis(time_in(v > 1000)), round(integral(v, per: 1s)), \
-    millis(time_in(v > 0, where: v != 2000, gaps: false)), round(integral(v, per: 1s, where: v != 2000, gaps: true))]";
+    millis(time_in(v > 0, where: v != 2000, gaps: false)), round(integral(v, per: 1s, where: v != 2000))]";
 
 /// A record's time and value.
 type Sample = (i64, i64);
@@ -110,13 +111,17 @@ pub fn all(programs: u64) {
         let window = match kind {
             0 => format!("session: {slide}ms{}", named("max")),
             1 => format!("while_same: v > 1000{}", named("max")),
-            _ => format!("{size}ms, sliding: {slide}ms{}", named("empty")),
+            _ => format!("{size}ms, sliding: {slide}ms{}", limit.map_or(", empty: 0s".into(), |_| named("empty"))),
         };
-        let program = format!(
+        let mut program = format!(
             "stream S = A .watermark(out_of_order: {tolerance}ms) .partition_by(k) .window({window}) \
              .aggregate(n: count(), s: sum(v), m: round(time_avg(v) + 0.001), from: to_int(window_start), to: to_int(window_end), \
              totals: {TOTALS}) .emit(k, n, s, m, totals, from, to)"
         );
+        // The model keeps the option, so it checks that the option has no effect.
+        if has_error(&program, &[]) {
+            program = program.replace(&named("empty"), ", empty: 0s");
+        }
         let mut expected = Vec::new();
         for key in 0..KEYS {
             let of_key = arrivals.iter().filter(|(of, _)| of.1 == key);

@@ -72,8 +72,10 @@ pub fn prepare(text: &str) -> Result<Compiled, Refused> {
     })
 }
 
+/// Returns whether a program has one of these errors, or is refused because its results would be wrong.
 pub fn has_error(text: &str, codes: &[&str]) -> bool {
-    compile(text, &CompileOptions::default()).diagnostics.iter().any(|problem| codes.contains(&problem.code))
+    let diagnostics = compile(text, &CompileOptions::default()).diagnostics;
+    diagnostics.iter().any(|problem| problem.is_refusal() || codes.contains(&problem.code))
 }
 
 /// Chunks of lines as an intake.

@@ -77,7 +77,7 @@ pub enum HeldFn {
 
 impl HeldCall {
     pub fn carries(&self) -> bool {
-        self.carry.unwrap_or(self.function != HeldFn::TimeAvg)
+        self.carry.unwrap_or(true)
     }
 }
 
@@ -116,6 +116,7 @@ pub enum Ranking {
 pub enum Func {
     /// `type_of`
     TypeOf,
+    IntToFloat,
 }
 
 /// Binary operators.
@@ -135,6 +136,8 @@ pub enum Op {
     Sub,
     Mul,
     Div,
+    /// `to_int(a / b)`
+    IntDiv,
     Rem,
 }
 
@@ -269,6 +272,10 @@ impl Ex {
         }
     }
 
+    pub fn without_conversion(&self) -> &Ex {
+        if let Ex::Call(Func::IntToFloat, arguments) = self { &arguments[0] } else { self }
+    }
+
     /// A bare name.
     pub fn name(name: &str) -> Ex {
         Ex::Name(name.into())
@@ -286,6 +293,8 @@ impl Ex {
 
 fn call(func: Func, argument: &V) -> V {
     match (func, argument) {
+        (Func::IntToFloat, V::Int(int)) => V::Float(*int as f64),
+        (Func::IntToFloat, value) => value.clone(),
         (Func::TypeOf, value) => V::Str(
             match value {
                 V::Null => "null",
@@ -332,12 +341,14 @@ fn logic(and: bool, left: &V, right: &V) -> V {
 }
 
 fn arithmetic(op: Op, left: &V, right: &V) -> V {
-    if let (V::Int(a), V::Int(b)) = (left, right) {
+    if let (V::Int(a), V::Int(b)) = (left, right)
+        && op != Op::Div
+    {
         let result = match op {
             Op::Add => a.checked_add(*b),
             Op::Sub => a.checked_sub(*b),
             Op::Mul => a.checked_mul(*b),
-            Op::Div => a.checked_div(*b),
+            Op::IntDiv => a.checked_div(*b),
             _ => a.checked_rem(*b),
         };
         return result.map_or(V::Null, V::Int);
@@ -351,6 +362,7 @@ fn arithmetic(op: Op, left: &V, right: &V) -> V {
         Op::Sub => finite(a - b),
         Op::Mul => finite(a * b),
         Op::Div if b != 0.0 => finite(a / b),
+        Op::IntDiv if (a / b).abs() < i64::MAX as f64 => V::Int((a / b) as i64),
         Op::Rem if b != 0.0 => finite(a % b),
         _ => V::Null,
     }
@@ -367,6 +379,7 @@ impl fmt::Display for Ex {
             Ex::Not(inner) => write!(f, "(not {inner})"),
             Ex::Neg(inner) => write!(f, "(-{inner})"),
             Ex::IsNull(inner) => write!(f, "({inner} is null)"),
+            Ex::Bin(Op::IntDiv, left, right) => write!(f, "to_int({left} / {right})"),
             Ex::Bin(op, left, right) => write!(f, "({left} {} {right})", op.text()),
             Ex::If(condition, yes, no) => write!(f, "(if {condition} then {yes} else {no})"),
             Ex::Agg(agg, argument) => agg.write(f, argument.as_deref()),
@@ -392,6 +405,7 @@ impl fmt::Display for Ex {
             Ex::Call(func, arguments) => {
                 let name = match func {
                     Func::TypeOf => "type_of",
+                    Func::IntToFloat => "to_float",
                 };
                 write!(f, "{name}({})", arguments[0])
             }
@@ -415,7 +429,7 @@ impl Op {
             Op::Add => "+",
             Op::Sub => "-",
             Op::Mul => "*",
-            Op::Div => "/",
+            Op::Div | Op::IntDiv => "/",
             Op::Rem => "%",
         }
     }

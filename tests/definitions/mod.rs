@@ -29,6 +29,7 @@ mod rules;
 mod run;
 mod shrink;
 mod shuffled;
+mod sums;
 mod text;
 mod trends;
 mod value;

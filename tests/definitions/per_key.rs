@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 /// `W` is a placeholder for the watermark operator. No program depends on the order of records with equal times.
 const PROGRAMS_BY_KEY: [&str; 21] = [
     "stream S = A W .partition_by(k) .alarm(when: if v % 3 > 0 then v > 4 else null, delay: 1s, record: 'decisive') .emit(k, v, alarm)",
-    "stream S = A W .partition_by(k) .window(4s) .aggregate(t: time_in(v > 4), i: integral(v, per: 1s)) .emit(k, t, i)",
+    "stream S = A W .partition_by(k) .window(4s, empty: 0s) .aggregate(t: time_in(v > 4), i: integral(v, per: 1s)) .emit(k, t, i)",
     "stream S = A W .partition_by(k) .remember(t: time_in(v > 4, over: 4s), i: integral(v, per: 1s, over: 3)) .emit(k, t, i)",
     "stream S = A W .partition_by(k) .alarm(when: v > 4, clear: v < 2, delay: 1s, silent: 5s) .emit(k, v, alarm, alarm_cause)",
     "stream S = A W .partition_by(k) .window(4s) .aggregate(n: count(), s: sum(v)) .emit(k, n, s)",

@@ -23,6 +23,8 @@ pub struct Rec {
     pub revision: i64,
     /// Joined or captured records, by input or alias.
     pub parts: Rc<Vec<Part>>,
+    /// The names of the inputs of a merge that have taken it.
+    pub merged_as: Vec<String>,
     /// Start and end of a match.
     pub matched: Option<(i64, i64)>,
 }
@@ -76,6 +78,7 @@ impl Scope for Rec {
     fn of(&self, alias: &str, field: &str) -> V {
         match self.part(alias) {
             Some(part) => part.records.last().map_or(V::Null, |record| record.field(field)),
+            None if !self.merged_as.is_empty() && !self.merged_as.iter().any(|name| name == alias) => V::Null,
             // `Type.f` below a chain of filters reads the record itself.
             None if self.parts.is_empty() => self.field(field),
             // The alias belongs to another alternative.

@@ -91,7 +91,7 @@ fn current_rows_do_not_wait_for_another_history() {
     let streams = r#"connector older = file(path: "DIR/older.jsonl")
 connector newer = file(path: "DIR/newer.jsonl")
 event F: at: timestamp, v: int
-stream Never = F .from(newer, history: older) .window(5s) .aggregate(n: count()) .where(n < 0) .emit(n)
+stream Never = F .from(newer, history: older) .window(5s) .aggregate(n: count()) .where(n > 1000000) .emit(n)
 stream In = E .from(new, history: old) .select(k: 1, v)
 table Last = In .key(k)
 stream Rows = Last.changes() .emit(old: before.v, new: after.v)"#;

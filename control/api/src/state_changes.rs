@@ -162,7 +162,7 @@ pub fn of_program(old: &Plan, new: &Plan) -> Vec<StatefulOperator> {
 /// Like [`of_program`], while the state is as an earlier release has stored it.
 pub fn of_earlier_state(old: &Plan, new: &Plan) -> Vec<StatefulOperator> {
     let [of_old, of_new] = [old, new].map(ProgramIdentity::of);
-    compare(old, &of_old, new, &of_new, &migrate::as_stored_earlier(old, &of_old, new, &of_new))
+    compare(old, &of_old, new, &of_new, &migrate::as_stored_earlier(old, new, &of_new))
 }
 
 /// `stored` has the identity in the checkpoint of each operator of `old`.

@@ -3,6 +3,7 @@
 use super::Release;
 use rarog_api::http_client::HttpClient;
 use rarog_api::wire::{Hello, ToAgent};
+use rarog_lang::identity::migrate::earlier_plans;
 use rarog_lang::plan::{Op, Plan};
 use rarog_model::protocol::{PREVIOUS_PROTOCOL, PROTOCOL};
 use serde_json::{Value, json};
@@ -36,6 +37,7 @@ pub async fn protocol(http: &HttpClient, hello: &Hello) -> Result<u16, String> {
 /// Returns a frame as 0.5.0 reads it.
 pub fn frame_to_v5(mut frame: ToAgent) -> Value {
     if let ToAgent::Install(order) = &mut frame {
+        order.plan = Arc::new(earlier_plans(&order.plan).swap_remove(0));
         add_limits(Arc::make_mut(&mut order.plan));
     }
     let mut old = json!(frame);

@@ -65,8 +65,6 @@ pub struct PipelineFlow {
     pub skipped_values: u64,
     /// Records that were out of order for a trailing aggregate, or whose range may have expired.
     pub trailing_disorder: u64,
-    /// Outputs whose body, message or member of a body a null has made null.
-    pub null_bodies: u64,
     /// Gaps in the sequence numbers of Sparkplug nodes.
     pub sequence_gaps: u64,
     pub partitions: Vec<PartitionLag>,

@@ -76,7 +76,11 @@ impl OverviewSource for WorkerApi {
                 .chain(of_disk)
                 .chain(of_certificate.problems)
                 .collect(),
-            warnings: of_keys.into_iter().chain(of_certificate.warnings).collect(),
+            warnings: of_keys
+                .into_iter()
+                .chain(of_certificate.warnings)
+                .chain(self.standalone.refused_programs())
+                .collect(),
             pipelines,
             ..Observation::default()
         }

@@ -57,11 +57,6 @@ pub fn text(pipelines: &[RunningPipeline]) -> String {
             pipelines.iter().map(|it| (it.labels(&[]), it.flow.trailing_disorder)),
         ),
         counter(
-            "rarog_null_bodies_total",
-            "Outputs whose body, message or member of a body a null has made null.",
-            pipelines.iter().map(|it| (it.labels(&[]), it.flow.null_bodies)),
-        ),
-        counter(
             "rarog_csv_missing_cells_total",
             "CSV cells such as n/a that were read as null.",
             pipelines.iter().map(|it| (it.labels(&[]), it.flow.missing_cells)),

@@ -12,7 +12,7 @@ use crate::compile::{CompiledProgram, ConnectorRules, ProgramCompiler};
 use parking_lot::Mutex;
 use rarog_api::coordinator_rpc::OwnershipCheck;
 use rarog_api::seams::{Clock, Disk, Entropy, Pending};
-use rarog_api::types::DiagnosticView;
+use rarog_api::types::{DiagnosticView, Problem};
 use rarog_api::wire::{InstallOrder, OwnershipVerdict};
 use rarog_copies::CopyStore;
 use rarog_lang::plan::Plan;
@@ -120,7 +120,7 @@ impl Standalone {
         let id = Uuid::from_u64_pair(bits[0], bits[1]);
         let deployed =
             StandalonePipeline { name: name.into(), source: source.into(), since_ms: self.clock.now_ms(), epoch: 1 };
-        let program = self.compiled(&deployed.source)?;
+        let program = self.admitted(&deployed.source)?;
         self.replace(&mut self.pipelines.lock(), id, deployed, &program)?;
         Ok(id)
     }
@@ -128,7 +128,7 @@ impl Standalone {
     /// Replaces a pipeline's program.
     pub fn reload(&self, id: Uuid, source: &str) -> Result<(), DeployError> {
         let source: Arc<str> = source.into();
-        let program = self.compiled(&source)?;
+        let program = self.admitted(&source)?;
         let mut pipelines = self.pipelines.lock();
         let known = pipelines.get(&id).cloned().ok_or(DeployError::Unknown(id))?;
         let deployed = StandalonePipeline { source, epoch: known.epoch + 1, ..known };
@@ -195,6 +195,20 @@ impl Standalone {
 
     fn compiled(&self, source: &Arc<str>) -> Result<Arc<CompiledProgram>, DeployError> {
         self.compiler.compile(source, &BTreeMap::new()).map_err(DeployError::Problems)
+    }
+
+    /// Compiles a program that is not deployed yet.
+    fn admitted(&self, source: &Arc<str>) -> Result<Arc<CompiledProgram>, DeployError> {
+        let program = self.compiled(source)?;
+        if program.refusal().is_some() { Err(DeployError::Problems(program.warnings.clone())) } else { Ok(program) }
+    }
+
+    /// Returns a warning for each program that only an earlier release would have deployed.
+    pub fn refused_programs(&self) -> Vec<Problem> {
+        let refused = |deployed: StandalonePipeline| {
+            Some(Problem::refused_program(&deployed.name, self.compiled(&deployed.source).ok()?.refusal()?))
+        };
+        self.all().into_values().filter_map(refused).collect()
     }
 
     /// Starts a persisted pipeline.

@@ -15,6 +15,9 @@ use std::sync::Arc;
 pub fn arithmetic(op: BinOp, a: &Operand, b: &Operand, rows: usize) -> Column {
     let done = match (a.view(), b.view()) {
         (OperandView::Null, _) | (_, OperandView::Null) => Some(Column::Null(rows)),
+        (OperandView::Int(a), OperandView::Int(b)) if op == BinOp::Div => {
+            floats(op, &a, &b, rows, |a| a as f64, |b| b as f64)
+        }
         (OperandView::Int(a), OperandView::Int(b)) => Some(ints(op, &a, &b, rows)),
         (OperandView::Float(a), OperandView::Float(b)) => floats(op, &a, &b, rows, |a| a, |b| b),
         (OperandView::Int(a), OperandView::Float(b)) => floats(op, &a, &b, rows, |a| a as f64, |b| b),
@@ -72,7 +75,7 @@ fn ints(op: BinOp, a: &PrimOperand<i64>, b: &PrimOperand<i64>, rows: usize) -> C
         BinOp::Add => ints_or_null(a, b, rows, i64::overflowing_add),
         BinOp::Sub => ints_or_null(a, b, rows, i64::overflowing_sub),
         BinOp::Mul => ints_or_null(a, b, rows, i64::overflowing_mul),
-        BinOp::Div => checked(a, b, rows, i64::checked_div),
+        BinOp::TruncDiv => checked(a, b, rows, i64::checked_div),
         BinOp::Rem => checked(a, b, rows, |a, b| if b == -1 { Some(0) } else { a.checked_rem(b) }),
         BinOp::BitOr => plain(zip(a, b, rows, |a, b| a | b)),
         BinOp::BitXor => plain(zip(a, b, rows, |a, b| a ^ b)),
@@ -142,7 +145,7 @@ fn floats<A: Copy, B: Copy>(
         BinOp::Add => zip(a, b, rows, |a, b| left(a) + right(b)),
         BinOp::Sub => zip(a, b, rows, |a, b| left(a) - right(b)),
         BinOp::Mul => zip(a, b, rows, |a, b| left(a) * right(b)),
-        BinOp::Div => zip(a, b, rows, |a, b| left(a) / right(b)),
+        BinOp::Div | BinOp::TruncDiv => zip(a, b, rows, |a, b| left(a) / right(b)),
         BinOp::Rem => zip(a, b, rows, |a, b| left(a) % right(b)),
         BinOp::Pow => zip(a, b, rows, |a, b| left(a).powf(right(b))),
         _ => return Some(Column::Null(rows)),

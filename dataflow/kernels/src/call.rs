@@ -27,6 +27,7 @@ pub fn is_cheap(function: Builtin) -> bool {
             | ToFloat
             | Seconds
             | Millis
+            | Nanos
             | IsInt
             | IsFloat
             | IsString
@@ -110,6 +111,7 @@ fn call_unary(function: Builtin, a: &Operand, rows: usize) -> Option<Column> {
         }
         (Builtin::ToFloat, OperandView::Int(ints)) => Column::Float(plain(&ints, rows, |int| int as f64)),
         (Builtin::ToFloat, OperandView::Bool(bools)) => Column::Float(plain(&bools, rows, f64::from)),
+        (Builtin::Nanos, OperandView::Duration(ns)) => Column::Int(plain(&ns, rows, |ns| ns)),
         (Builtin::Seconds, OperandView::Duration(ns)) => Column::Float(plain(&ns, rows, |ns| ns as f64 / 1e9)),
         (Builtin::Abs, OperandView::Float(floats)) => Column::Float(plain(&floats, rows, f64::abs)),
         (Builtin::Abs, OperandView::Int(ints)) => Column::Int(checked_one(&ints, rows, i64::checked_abs)),

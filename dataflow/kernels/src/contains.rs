@@ -1,4 +1,4 @@
-//! The `in` operator for array elements, map keys, substrings and integer ranges.
+//! The `in` operator for array elements, map keys, substrings and ranges.
 
 use crate::arithmetic::map;
 use crate::compare::{PredicateResult, eval_predicate};
@@ -128,26 +128,23 @@ pub fn contains(a: &Operand, b: &Operand, rows: usize) -> Operand {
 
 /// `x in from..to` (`..=` if `included`) without making the array.
 pub fn within([x, from, to]: &[Operand; 3], included: bool, rows: usize) -> Operand {
-    if let (Operand::Const(x), Operand::Const(from), Operand::Const(to)) = (x, from, to) {
-        return Operand::Const(range_contains(x, range(from, to, included)));
-    }
-    if let (Operand::Const(from), Operand::Const(to), OperandView::Int(PrimOperand::Each(ints))) = (from, to, x.view())
-    {
-        let bounds = range(from, to, included);
-        // An invalid range yields null for every row.
-        if range_contains(&Value::Int(0), bounds.clone()) != Value::Null {
-            let (from, to) = bounds.map_or((1, 0), |bounds| bounds.into_inner());
+    match (x, from, to, x.view()) {
+        (Operand::Const(x), Operand::Const(from), Operand::Const(to), _) => {
+            return Operand::Const(range_contains(x, from, to, included));
+        }
+        (_, Operand::Const(from), Operand::Const(to), OperandView::Int(PrimOperand::Each(ints)))
+            if let Some(bounds) = range(from, to, included) =>
+        {
+            let (from, to) = bounds.into_inner();
             let values = ints.values.iter().map(|int| (from <= *int) & (*int <= to)).collect();
             return PredicateResult::Rows(values, ints.valid.clone()).into_operand(rows);
         }
+        _ => {}
     }
     let mut a = Value::Null;
     let mut b = Value::Null;
     let mut c = Value::Null;
-    let answer = |row| {
-        let bounds = range(from.at(row, &mut b), to.at(row, &mut c), included);
-        flag(range_contains(x.at(row, &mut a), bounds))
-    };
+    let answer = |row| flag(range_contains(x.at(row, &mut a), from.at(row, &mut b), to.at(row, &mut c), included));
     eval_predicate(rows, answer).into_operand(rows)
 }
 

@@ -9,6 +9,7 @@ use crate::operand::Operand;
 use crate::{Traits, operands};
 use rarog_columns::batch::Rows;
 use rarog_columns::column::{Column, gather};
+use rarog_plan::eval::effort::EffortMeter;
 use rarog_plan::eval::nesting::bounded;
 use rarog_plan::plan::{Builtin, Expr, Function, Layout, Plan, Stmt};
 use rarog_plan::value::{Map, Type, Value};
@@ -184,9 +185,11 @@ impl Emitter {
     }
 
     /// Returns the records of rows whose columns are the arguments, in order. Returns `None` if that is too much work
-    /// at once, or if a loop is over something other than arrays.
+    /// at once, if a value exceeds a limit, or if a loop is over something other than arrays.
     pub fn emit(&mut self, arguments: Rows) -> Option<Vec<EmittedRecord>> {
-        EmitterRun { work_left: MAX_WORK }.all(&mut self.0, arguments)
+        let mut effort = EffortMeter::start();
+        let records = EmitterRun { work_left: MAX_WORK }.all(&mut self.0, arguments);
+        if effort.has_exceeded() { None } else { records }
     }
 }
 

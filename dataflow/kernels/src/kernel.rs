@@ -6,6 +6,7 @@ use crate::scope::{Mask, RowScope};
 use crate::{compile, select};
 use rarog_columns::batch::Rows;
 use rarog_columns::column::{Column, from_values};
+use rarog_plan::eval::effort::EffortMeter;
 use rarog_plan::eval::interpreter::Evaluator;
 use rarog_plan::plan::{Expr, Function, Layout};
 use rarog_plan::value::Value;
@@ -22,6 +23,8 @@ pub fn is_interpreted(expr: &Expr, functions: &[Function]) -> bool {
 /// A compiled expression.
 pub struct Kernel {
     node: KernelNode,
+    /// For the interpreter, which finds the rows with a value beyond a limit.
+    expr: Expr,
     layout: Layout,
     evaluator: Evaluator<Arc<[Function]>>,
     hits: Vec<u32>,
@@ -31,7 +34,13 @@ impl Kernel {
     /// Compiles an expression over records of this layout.
     pub fn compile(expr: &Expr, layout: &Layout, functions: Arc<[Function]>) -> Kernel {
         let node = compile::KernelCompiler::new(&functions).node(expr);
-        Kernel { node, layout: layout.clone(), evaluator: Evaluator::new(functions), hits: Vec::new() }
+        Kernel {
+            node,
+            expr: expr.clone(),
+            layout: layout.clone(),
+            evaluator: Evaluator::new(functions),
+            hits: Vec::new(),
+        }
     }
 
     /// Sets a cancellation flag. Soon after the flag is set, evaluation stops as if it had exceeded a limit.
@@ -49,8 +58,12 @@ impl Kernel {
 
     /// Like [`Kernel::eval`], but nested input values stay JSON text.
     pub fn eval_unparsed(&mut self, rows: &Rows) -> Column {
+        let mut effort = EffortMeter::start();
         let (node, mut run) = self.run();
         let column = run.eval_unparsed(node, &RowScope::all(rows)).into_column(rows.len());
+        if effort.has_exceeded() {
+            return self.interpret(rows);
+        }
         if self.hits.is_empty() {
             return column;
         }
@@ -63,8 +76,13 @@ impl Kernel {
 
     /// Returns the indices of the rows for which the expression is true, in ascending order.
     pub fn select(&mut self, rows: &Rows) -> Vec<u32> {
+        let mut effort = EffortMeter::start();
         let (node, mut run) = self.run();
         let mask = match run.holds(node, true, &RowScope::all(rows)) {
+            _ if effort.has_exceeded() => {
+                let values = self.interpret(rows);
+                return (0..rows.len() as u32).filter(|row| values.get(*row as usize) == Value::Bool(true)).collect();
+            }
             Mask::All(flag) if self.hits.is_empty() => {
                 return if flag { (0..rows.len() as u32).collect() } else { Vec::new() };
             }
@@ -77,9 +95,15 @@ impl Kernel {
         select::indices(&mask)
     }
 
+    #[cold]
+    fn interpret(&mut self, rows: &Rows) -> Column {
+        let expr = self.expr.clone();
+        crate::eval::row::eval(&expr, &RowScope::all(rows), &mut self.run().1)
+    }
+
     fn run(&mut self) -> (&KernelNode, Evaluation<'_>) {
         self.hits.clear();
-        let Kernel { node, layout, evaluator, hits } = self;
+        let Kernel { node, layout, evaluator, hits, .. } = self;
         (node, Evaluation { evaluator, layout, frame: Vec::new(), work_left: None, has_given_up: false, hits })
     }
 

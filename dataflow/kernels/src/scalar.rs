@@ -2,10 +2,11 @@
 //! times faster than the interpreter, which must track limits.
 
 use crate::call::is_cheap;
+use rarog_plan::eval::convert::convert;
 use rarog_plan::eval::interpreter::RecordAccess;
 use rarog_plan::eval::{builtin, ops};
 use rarog_plan::plan::{BinOp, Builtin, Capture, Expr, UnOp};
-use rarog_plan::value::Value;
+use rarog_plan::value::{Type, Value};
 
 /// The maximum depth of the recursion.
 const DEPTH: u32 = 32;
@@ -24,6 +25,7 @@ pub enum ScalarExpr {
     Connect(bool, Box<[ScalarExpr; 2]>),
     Coalesce(Box<[ScalarExpr; 2]>),
     IsNull(Box<ScalarExpr>),
+    Float(Box<ScalarExpr>),
     If(Box<[ScalarExpr; 3]>),
     /// With at most [`MAX_ARGS`].
     Call(Builtin, Vec<ScalarExpr>),
@@ -58,6 +60,7 @@ impl ScalarExpr {
             Expr::Or(a, b) => ScalarExpr::Connect(true, two(a, b)?),
             Expr::Coalesce(a, b) => ScalarExpr::Coalesce(two(a, b)?),
             Expr::IsNull(a) => ScalarExpr::IsNull(of(a)?.into()),
+            Expr::Convert(Type::Float, a) => ScalarExpr::Float(of(a)?.into()),
             Expr::If(condition, a, b) => ScalarExpr::If(Box::new([of(condition)?, of(a)?, of(b)?])),
             Expr::Call(function, args) if args.len() <= MAX_ARGS && is_of_scalars(*function) => {
                 ScalarExpr::Call(*function, args.iter().map(of).collect::<Option<_>>()?)
@@ -111,6 +114,7 @@ impl ScalarExpr {
                 builtin::call(*function, &mut values[..args.len()])
             }
             ScalarExpr::IsNull(a) => Value::Bool(matches!(a.eval(record), Value::Null)),
+            ScalarExpr::Float(a) => convert(&Type::Float, a.eval(record)).unwrap_or_default(),
             ScalarExpr::If(parts) => {
                 let holds = matches!(parts[0].eval(record), Value::Bool(true));
                 parts[if holds { 1 } else { 2 }].eval(record)

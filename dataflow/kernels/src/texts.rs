@@ -111,6 +111,6 @@ fn joined(args: &[Operand], rows: usize) -> Option<Column> {
         }
         longest = longest.max(out.len() - start);
     });
-    // Oversized strings become null, which the per-value fallback handles.
+    // Oversized strings exceed a limit, which the per-value fallback handles.
     column.filter(|_| longest <= TEXT_BYTES)
 }

@@ -4,7 +4,7 @@
 //! Invariant: its watermark does not reach the end of a result before the result has arrived.
 
 use crate::batch::{Released, Rows};
-use rarog_plan::plan::{Element, JoinKind, Node, NodeId, Op, Plan, result_producers};
+use rarog_plan::plan::{Element, JoinKind, Node, NodeId, Op, Placement, Plan, derives_from_results, result_producers};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -12,6 +12,7 @@ use std::sync::Arc;
 pub struct Producers {
     /// For a time window, see [`result_producers`].
     windows: Vec<NodeId>,
+    placement: Placement,
     /// How far a time window's watermark trails that of its stream, in ns: 1 if a result can arrive when the watermark is
     /// already at its timestamp, otherwise 0.
     pub lag: i64,
@@ -35,8 +36,13 @@ impl Producers {
         };
         let Some(input) = window.and_then(|window| window.inputs.first()) else { return Producers::default() };
         let windows = result_producers(&plan.nodes, *input);
-        let lag = windows.iter().any(|producer| plan.nodes[*producer as usize].op.emits_after_watermark()).into();
-        Producers { windows, lag, history_lag: 0 }
+        let placement = Placement::of(&plan.nodes, *input);
+        let lags = |id: &NodeId| {
+            let Node { op, inputs, .. } = &plan.nodes[*id as usize];
+            op.emits_after_watermark() || op.is_time_window() && derives_from_results(&plan.nodes, inputs[0])
+        };
+        let lag = (placement == Placement::All || windows.iter().any(lags)).into();
+        Producers { windows, placement, lag, history_lag: 0 }
     }
 
     pub fn has_windows(&self) -> bool {
@@ -45,12 +51,13 @@ impl Producers {
 
     /// Returns the instant by which each row is placed.
     pub fn instants(&self, rows: &Rows) -> Arc<Vec<i64>> {
-        let windows = match &rows.released {
-            Some(windows) if self.has_windows() => windows,
-            _ => return rows.time.clone(),
-        };
-        let instant = |(time, window): (&i64, &Released)| time.saturating_sub((*window != Released::NONE).into());
-        Arc::new(rows.time.iter().zip(windows.iter()).map(instant).collect())
+        if self.placement == Placement::None {
+            return rows.time.clone();
+        }
+        let has_window = |row: usize| rows.released.as_ref().is_some_and(|windows| windows[row] != Released::NONE);
+        Arc::new(
+            rows.time.iter().enumerate().map(|(row, time)| self.placement.instant(*time, has_window(row))).collect(),
+        )
     }
 
     /// Returns the producers of `node` that can emit without input.

@@ -40,7 +40,10 @@ pub fn feeds_aggregate(plan: &Plan, node: NodeId) -> bool {
 /// Describes the evaluation limits for an error message.
 pub(crate) fn limits() -> String {
     let steps = eval_steps();
-    format!("more than {CALL_DEPTH} nested calls, or more than {steps} calls and loop iterations (--eval-steps)")
+    format!(
+        "a value that is too large, more than {CALL_DEPTH} nested calls, or more than {steps} calls and loop iterations \
+         (--eval-steps)"
+    )
 }
 
 /// The environment of an operator.

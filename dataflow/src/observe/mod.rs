@@ -3,7 +3,6 @@
 pub mod alarms;
 pub mod gauge;
 pub mod hot_keys;
-pub mod null_bodies;
 pub mod signal;
 pub mod thread_owner;
 pub mod trace;

@@ -1,14 +1,11 @@
 //! `alert`: counts alerts and passes the records through. The host sends them.
 
-use super::null_bodies::NullCheck;
 use crate::batch::{Chunk, Rows};
 use crate::interface::{OperatorContext, StatelessOperator};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-pub struct Alert {
-    pub nulls: Option<NullCheck>,
-}
+pub struct Alert;
 
 impl StatelessOperator for Alert {
     fn apply(&mut self, _: &Arc<Chunk>, mut ports: Vec<Option<Rows>>, context: &OperatorContext) -> Option<Rows> {
@@ -16,9 +13,6 @@ impl StatelessOperator for Alert {
         let Some(sent) = context.unmuted(&rows) else { return Some(rows) };
         let counts = &context.shared.env.counters.streams[context.node().stream as usize];
         counts.alerts.fetch_add(sent.len() as u64, Ordering::Relaxed);
-        if let Some(nulls) = &mut self.nulls {
-            nulls.check(&sent, context);
-        }
         Some(rows)
     }
 }

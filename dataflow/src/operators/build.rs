@@ -4,8 +4,8 @@ use super::keyed::contract::KeyedState;
 use super::window::grid::Grid;
 use super::window::segment::{SegmentBounds, SegmentWindow};
 use super::{
-    aggregate, alarm, alert, distinct, enrich, filter, join, limit, lookup, merge, null_bodies, print, process,
-    project, remember, retype, score, sequence, table, timer, watermark, window,
+    aggregate, alarm, alert, distinct, enrich, filter, join, limit, lookup, merge, print, process, project, remember,
+    retype, score, sequence, table, timer, watermark, window,
 };
 use crate::batch::{Chunk, Rows};
 use crate::interface::{Operator, OperatorContext, StatelessOperator};
@@ -43,20 +43,19 @@ pub(super) fn build_operator(context: &OperatorContext) -> Result<Box<dyn Operat
         Op::AggregateRunning { key, aggregate } => {
             Box::new(aggregate::running::AggregateRunning::new(key, aggregate, context))
         }
-        Op::Distinct { by, within, per_window, corrected, forgets } => {
-            Box::new(distinct::Distinct::new(by, *within, *corrected, *per_window, *forgets, context))
+        Op::Distinct { by, within, per_window, corrected, forgets, keys } => {
+            let inherited = (*keys > 0).then(|| distinct::InheritedValues::new(by.len() - keys));
+            Box::new(distinct::Distinct::new(by, *within, *corrected, *per_window, *forgets, inherited, context))
         }
         Op::Limit(n) => Box::new(limit::Limit::new(*n)),
+        Op::KeyedLimit { n, key } => Box::new(limit::KeyedLimit::new(*n, key, context)),
         Op::Process { function, args, carried } => Box::new(process::Process::new(*function, args, carried, context)),
         Op::Print(items) => Box::new(print::Print::new(items, context)),
         Op::Log { level, message, data } => {
             Box::new(print::Log::new(level.clone(), message.as_ref(), data.as_ref(), context))
         }
-        Op::Alert { .. } => Box::new(alert::Alert { nulls: null_bodies::NullCheck::new(context) }),
-        Op::Send { .. } | Op::Emit => match null_bodies::NullCheck::new(context) {
-            Some(check) => Box::new(check),
-            None => Box::new(PassThrough),
-        },
+        Op::Alert { .. } => Box::new(alert::Alert),
+        Op::Send { .. } | Op::Emit => Box::new(PassThrough),
         Op::Table(table) => Box::new(table::Table::new(table, context)),
         Op::Lookup(lookup) => Box::new(lookup::Lookup::new(lookup, context)),
         Op::Changes(changes) => Box::new(table::changes::TableChanges::new(changes, context)),

@@ -4,6 +4,7 @@
 //! With `within: d`, a value is a duplicate for `d` of event time after the record that passed. It is retained somewhat
 //! longer, so that late duplicates are still detected, and evicted by the watermark.
 
+use super::aggregate::ranked_counts::OrderedValue;
 use super::keyed::cold_keys::{ColdKeys, SpillingMethods, SpillingOperator};
 use crate::batch::{Chunk, Rows, phase};
 use crate::clock::Progress;
@@ -13,8 +14,9 @@ use crate::observe::gauge::StateFootprint;
 use crate::state::key::{KeyColumns, KeyTable, PackedEntry, SavedKey, TableEntry, without_nulls};
 use crate::state::snapshot::{self, SnapshotError, SnapshotReader, SnapshotWriter};
 use rarog_plan::plan::Expr;
+use rarog_plan::value::Value;
 use serde::Serialize;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// The average memory of an entry in [`Distinct::by_time`].
@@ -39,6 +41,34 @@ pub struct Distinct {
     cold: ColdKeys,
     /// The eviction order, as (time, slot). Empty if values are never evicted.
     by_time: BTreeSet<(i64, u32)>,
+    /// Set if it has keys.
+    inherited: Option<InheritedValues>,
+    watermark: i64,
+}
+
+/// The values that passed while the operator had no keys. They count for every key.
+pub struct InheritedValues {
+    /// The number of compared values before the keys.
+    width: usize,
+    /// With the time of each.
+    values: BTreeMap<Vec<OrderedValue>, i64>,
+}
+
+impl InheritedValues {
+    pub fn new(width: usize) -> InheritedValues {
+        InheritedValues { width, values: BTreeMap::new() }
+    }
+
+    fn insert(&mut self, values: &[Value], time: i64) {
+        self.values.insert(values.iter().cloned().map(OrderedValue).collect(), time);
+    }
+
+    fn time(&self, values: &KeyColumns, row: usize) -> Option<i64> {
+        if self.values.is_empty() {
+            return None;
+        }
+        self.values.get(&Vec::from_iter(values.values(row)[..self.width].iter().cloned().map(OrderedValue))).copied()
+    }
 }
 
 impl Distinct {
@@ -49,6 +79,7 @@ impl Distinct {
         corrected: Option<i64>,
         per_window: bool,
         forgets: bool,
+        inherited: Option<InheritedValues>,
         context: &OperatorContext,
     ) -> Distinct {
         Distinct {
@@ -62,6 +93,8 @@ impl Distinct {
             passed: KeyTable::empty(),
             cold: ColdKeys::new(context),
             by_time: BTreeSet::new(),
+            inherited,
+            watermark: i64::MIN,
         }
     }
 
@@ -69,11 +102,16 @@ impl Distinct {
         let capacity = if self.forgets { limits::forgotten_keys() } else { usize::MAX };
         let mut selected = Vec::new();
         for row in 0..rows.len() {
+            let w = || progress.before((rows.pos[row] >> phase::BITS) as usize);
             let slot = match self.passed.find(values, row) {
+                None if let Some(passed) = self.inherited.as_ref().and_then(|of| of.time(values, row))
+                    && !self.is_expired(passed, rows.time[row], w()) =>
+                {
+                    continue;
+                }
                 None => self.passed.insert(PackedEntry::of_row(values, row)),
                 Some(slot) => {
-                    let w = progress.before((rows.pos[row] >> phase::BITS) as usize);
-                    if !self.is_expired(slot, rows.time[row], w) {
+                    if !self.is_expired(self.passed.entry(slot).time, rows.time[row], w()) {
                         continue;
                     }
                     self.passed.touch(slot);
@@ -93,10 +131,10 @@ impl Distinct {
         selected
     }
 
-    /// Returns whether a slot has expired, so that a record at `time` passes again.
-    fn is_expired(&self, slot: usize, time: i64, w: i64) -> bool {
+    /// Returns whether a value that has passed has expired, so that a record at `time` passes again.
+    fn is_expired(&self, passed: i64, time: i64, w: i64) -> bool {
         let Some(within) = self.within else { return false };
-        let over = self.passed.entry(slot).time.saturating_add(within);
+        let over = passed.saturating_add(within);
         time >= over || w >= over.saturating_add(grace_period(within))
     }
 
@@ -167,6 +205,10 @@ impl SpillingOperator for Distinct {
         if self.is_whole {
             key = key.iter().cloned().map(without_nulls).collect();
         }
+        if let Some(inherited) = self.inherited.as_mut().filter(|of| of.width == key.len()) {
+            inherited.insert(&key, time);
+            return Ok(None);
+        }
         let entry = PackedEntry::of(&key);
         if !from.owns(entry.hash()) {
             return Ok(None);
@@ -212,15 +254,29 @@ impl Operator for Distinct {
     }
 
     fn snapshot(&mut self, into: &mut SnapshotWriter, context: &OperatorContext) {
+        let retention = self.retention();
+        if let Some(InheritedValues { values, .. }) = &mut self.inherited {
+            values.retain(|_, time| retention.is_none_or(|retention| self.watermark < time.saturating_add(retention)));
+            let saved = values.iter().map(|(values, time)| (Vec::from_iter(values.iter().map(|value| &value.0)), time));
+            into.common(&Vec::from_iter(saved));
+        }
         self.snapshot_keys(into, context);
     }
 
     fn restore(&mut self, from: &SnapshotReader<'_>, context: &OperatorContext) -> Result<(), SnapshotError> {
-        from.common::<()>()?;
+        let had_no_keys = self.inherited.is_some() && from.common_bytes().is_empty();
+        match &mut self.inherited {
+            Some(inherited) if !had_no_keys => {
+                for (values, time) in from.common::<Vec<(Vec<Value>, i64)>>()? {
+                    inherited.insert(&values, time);
+                }
+            }
+            _ => from.common::<()>()?,
+        }
         // A record that was stored with its nulls now has another hash, and so another bin.
-        let from = if self.is_whole { from.with_all_bins() } else { *from };
+        let from = if self.is_whole || had_no_keys { from.with_all_bins() } else { *from };
         // Stored entries have a time only if they could expire, and forgetting keeps nothing on disk.
-        let is_edited = from.spilled().expires() != self.retention().is_some();
+        let is_edited = had_no_keys || from.spilled().expires() != self.retention().is_some();
         self.restore_keys(&from, is_edited, context)
     }
 
@@ -254,6 +310,7 @@ impl Operator for Distinct {
         });
         let w = progress.settled();
         let records = rows.as_ref().map_or(0, Rows::len);
+        self.watermark = w;
         self.evict_expired(w);
         self.limit_memory(records, self.retention().map(|retention| i128::from(w) - i128::from(retention)), context);
         self.compact(records);

@@ -2,18 +2,18 @@
 
 use crate::batch::whole::Whole;
 use crate::batch::{Chunk, Rows};
-use crate::column::Column;
+use crate::column::{Column, Prim};
 use crate::interface::{OperatorContext, StatelessOperator};
 use crate::kernel::Kernel;
 use crate::order::arrival_order::ArrivalOrder;
 use rarog_plan::plan::{Branch, Op, Plan, result_producers};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 struct MergeInput {
     port: usize,
-    /// The conditions of this input's branches. They are ignored if one branch is unconditional.
-    conditions: Vec<Kernel>,
-    unconditional: bool,
+    /// The condition of each branch of this input, and its [`Branch::marks`].
+    branches: Vec<(Option<Kernel>, Vec<u32>)>,
     columns: Vec<Option<u32>>,
     /// Whether the rows keep [`Rows::released`], by which a downstream time window recognizes window results.
     keeps_windows: bool,
@@ -39,17 +39,13 @@ impl Merge {
             let index = known.unwrap_or_else(|| {
                 entries.push(MergeInput {
                     port,
-                    conditions: vec![],
-                    unconditional: false,
+                    branches: Vec::new(),
                     columns: branch.columns.clone(),
                     keeps_windows: precedes_window && !result_producers(nodes, context.node().inputs[port]).is_empty(),
                 });
                 entries.len() - 1
             });
-            match condition {
-                Some(kernel) => entries[index].conditions.push(kernel),
-                None => entries[index].unconditional = true,
-            }
+            entries[index].branches.push((condition, branch.marks.clone()));
         }
         Merge { entries, arrival_order: context.arrival_order(), whole: is_whole(context.plan(), context.node) }
     }
@@ -88,22 +84,37 @@ fn is_whole(plan: &Plan, node: u32) -> bool {
 
 impl MergeInput {
     fn enter(&mut self, chunk: &Chunk, rows: Rows, context: &OperatorContext) -> Option<Rows> {
-        let mut passed = vec![self.unconditional; rows.len()];
-        if !self.unconditional {
-            for condition in &mut self.conditions {
-                for row in condition.select(&rows) {
-                    passed[row as usize] = true;
-                }
+        let mut passed = vec![false; rows.len()];
+        let mut marks: BTreeMap<u32, Vec<bool>> = BTreeMap::new();
+        for (condition, columns) in &mut self.branches {
+            let selected = condition.as_mut().map(|condition| {
+                let selected = condition.select(&rows);
                 context.limit_hits(chunk, &rows, &condition.limit_hits());
+                selected
+            });
+            let set = |flags: &mut Vec<bool>| match &selected {
+                Some(selected) => {
+                    for row in selected {
+                        flags[*row as usize] = true;
+                    }
+                }
+                None => flags.fill(true),
+            };
+            set(&mut passed);
+            for column in columns {
+                set(marks.entry(*column).or_insert_with(|| vec![false; rows.len()]));
             }
         }
         let selected: Vec<u32> = (0..rows.len() as u32).filter(|&row| passed[row as usize]).collect();
         let rows = rows.select(&selected)?;
-        let columns = self
+        let mut columns: Vec<Column> = self
             .columns
             .iter()
             .map(|column| column.map_or(Column::Null(rows.len()), |index| rows.columns[index as usize].clone()))
             .collect();
+        for (column, flags) in marks {
+            columns[column as usize] = Column::Bool(Prim { values: Arc::new(flags), valid: None }).take(&selected);
+        }
         Some(Rows { columns, released: rows.released.filter(|_| self.keeps_windows), ..rows })
     }
 }

@@ -2,7 +2,6 @@
 
 use crate::clock::ClockJumps;
 use crate::observe::gauge::OperatorCounts;
-use crate::observe::null_bodies::NullBodies;
 use crate::observe::trace::RunEndCounts;
 use parking_lot::Mutex;
 use rarog_plan::plan::NodeId;
@@ -39,8 +38,6 @@ pub struct Counters {
     pub skipped_values: AtomicU64,
     /// Records that were out of order for a trailing aggregate, or whose range may have expired.
     pub trailing_disorder: AtomicU64,
-    /// Outputs whose body, message or member of a body a null has made null.
-    pub null_bodies: NullBodies,
     /// CSV cells such as `n/a` that became null.
     pub missing_cells: AtomicU64,
     /// Numbers that were read as floats and lost digits.
@@ -80,7 +77,7 @@ impl Counters {
             [&self.no_row, &self.no_answer, &self.late, &self.discarded, &self.run_dropped, &self.unscored];
         let of_streams = self.streams.iter().flat_map(|of| [&of.out, &of.alerts]);
         let of_values = [&self.skipped_values, &self.rounded_numbers, &self.trailing_disorder];
-        let of_results = [&self.voided, &self.undecided, &self.null_bodies.count, &self.split_keys];
+        let of_results = [&self.voided, &self.undecided, &self.split_keys];
         of_input.into_iter().chain(of_operators).chain(of_streams).chain(of_values).chain(of_results)
     }
 }

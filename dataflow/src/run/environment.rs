@@ -51,8 +51,6 @@ pub struct RunEnvironment {
 /// The warnings that a run gives only once.
 #[derive(Debug, Default)]
 pub struct GivenWarnings {
-    /// Whether a function that holds values has warned about a null.
-    pub held_null: AtomicBool,
     /// Whether a sum has warned about a null term.
     pub null_term: AtomicBool,
     /// Whether `.alarm` has warned about a record far behind the watermark.

@@ -436,7 +436,7 @@ impl Exprs<'_> {
             0..=2 => {
                 let (left, right) = self.two(Kind::Int, depth);
                 Expr::Binary(
-                    self.random.pick(&[Add, Sub, Mul, Div, Rem, Pow, BitOr, BitXor, BitAnd, Shl, Shr]),
+                    self.random.pick(&[Add, Sub, Mul, Div, TruncDiv, Rem, Pow, BitOr, BitXor, BitAnd, Shl, Shr]),
                     left,
                     right,
                 )
@@ -456,9 +456,11 @@ impl Exprs<'_> {
         use BinOp::*;
         use Builtin::*;
         match self.random.below(8) {
-            0..=2 => {
-                binary(self.random.pick(&[Add, Sub, Mul, Div, Rem, BinOp::Pow]), self.number(depth), self.number(depth))
-            }
+            0..=2 => binary(
+                self.random.pick(&[Add, Sub, Mul, Div, TruncDiv, Rem, BinOp::Pow]),
+                self.number(depth),
+                self.number(depth),
+            ),
             3 => Expr::Call(self.random.pick(&[Sqrt, Ln, Log10, Exp, Sin, Cos, Tan, Abs]), vec![self.number(depth)]),
             4 => Expr::Call(Round, vec![self.number(depth), int(self.random.below(20) as i64 - 2)]),
             5 => {

@@ -113,7 +113,7 @@ const TEXT_ITEMS: &str = r#"a1: t[1:3], a2: t[-2:], a3: t[:n], a4: t[n:], a5: a[
     b6: join(split(t, "/"), "-"), b7: join(map(a, i => i.s), ","), b8: any(split(t, "/"), p => p == "a"),
     c1: extract(t, r"=(\w+)"), c2: to_int(extract(t, r"(\d+)")), c3: to_float(extract(t, r"[\d.]+")),
     c4: captures(t, r"(?<name>[^@]+)@(?<host>.+)"), c5: captures(t, r"^(?<first>\S*) ?(?<rest>.+)?$").rest,
-    c6: captures(t, r"(?<name>[^@]+)@(?<host>.+)").missing, c7: extract(t[1:], r"(\w)(\w)?", 2),
+    c6: captures(t, r"(?<name>[^@]+)@(?<host>.+)(?<missing>!)?").missing, c7: extract(t[1:], r"(\w)(\w)?", 2),
     d1: in_network(t, "10.0.0.0/8"), d2: any(["10.1.0.0/16", "::/0"], p => in_network(t, p)), d3: all([1, 2], j => n < j),
     e1: [n, k], e2: {n: n, t: t}, e3: {"a": 1, "7": 2}[t], e4: abs(n) ?? 7, e5: n / 2 + n % 3,
     f1: total(a), f2: find(a, n), g1: format_time(to_timestamp(n * 400000000), "%d.%m.%Y %H:%M:%S")"#;

@@ -148,9 +148,9 @@ fn constants(random: &mut Random, kind: Kind) -> Value {
     Value::Array(Arc::new((0..len).map(|_| one()).collect()))
 }
 
-const OPERATORS: [BinOp; 17] = {
+const OPERATORS: [BinOp; 18] = {
     use BinOp::*;
-    [Eq, Ne, Lt, Le, Gt, Ge, Add, Sub, Mul, Div, Rem, Pow, BitOr, BitXor, BitAnd, Shl, Shr]
+    [Eq, Ne, Lt, Le, Gt, Ge, Add, Sub, Mul, Div, TruncDiv, Rem, Pow, BitOr, BitXor, BitAnd, Shl, Shr]
 };
 
 /// Returns a random batch whose first column has these values.

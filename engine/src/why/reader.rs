@@ -215,7 +215,9 @@ impl<'t> TraceReader<'t> {
         if !node.op.is_sink() && (fields.is_empty() || matches!(node.op, Op::Input(_))) {
             let columns =
                 (0..).zip(&record.layout.columns).map(|(column, def)| (def.name.trim_end(), record.column(column)));
-            for (name, value) in columns.filter(|(name, value)| *value != Value::Null && !name.starts_with("from ")) {
+            let is_internal =
+                |name: &str| ["from ", "through ", "sent null "].iter().any(|kind| name.starts_with(kind));
+            for (name, value) in columns.filter(|(name, value)| *value != Value::Null && !is_internal(name)) {
                 Arc::make_mut(&mut fields).entry(name.into()).or_insert(value);
             }
         }

@@ -212,6 +212,7 @@ impl TraceReader<'_> {
                     format!("is a duplicate: {} had {} too", self.label(first.map(|row| row.id)), key_text(&key)),
                 )
             }
+            Op::KeyedLimit { n, .. } => (StepOutcome::Dropped, format!("comes after the first {n} of its key")),
             Op::Limit(limit) => (StepOutcome::Dropped, format!("comes after the first {limit}")),
             Op::Lookup(_) => return self.missing_row(node, id),
             Op::Enrich(_) => (StepOutcome::DeadLetter, "got no response, and there is no fallback:".into()),

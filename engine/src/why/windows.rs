@@ -5,7 +5,7 @@ use rarog_dataflow::batch::Released;
 use rarog_dataflow::observe::trace::RowId;
 use rarog_lang::eval::interpreter::RecordAccess;
 use rarog_lang::eval::order::same_key;
-use rarog_lang::plan::{AggregateCall, Expr, Key, NodeId, Op, Window, result_producers};
+use rarog_lang::plan::{AggregateCall, Expr, Key, NodeId, Op, Placement, Window};
 use rarog_lang::value::Value;
 use std::collections::{BTreeSet, HashMap};
 
@@ -96,8 +96,8 @@ impl TraceReader<'_> {
     }
 
     /// Returns the instant by which a time window places a row.
-    fn instant(&self, row: &KeyedRow, reads_results: bool) -> i64 {
-        row.time.saturating_sub((reads_results && self.bounds(row.id) != Released::NONE).into())
+    fn instant(&self, row: &KeyedRow, placement: Placement) -> i64 {
+        placement.instant(row.time, placement == Placement::Results && self.bounds(row.id) != Released::NONE)
     }
 
     /// Returns the records of the window or group that has produced a row.
@@ -111,11 +111,11 @@ impl TraceReader<'_> {
         let before = before.filter(|row| is_same_key(&row.key, &key) && !self.is_late(result.node, row.id));
         match &node.op {
             Op::Window { window: Window::Time { .. } | Window::Calendar(_), aggregate, .. } => {
-                let reads_results = !result_producers(&self.plan.nodes, node.inputs[0]).is_empty();
+                let placement = Placement::of(&self.plan.nodes, node.inputs[0]);
                 let mut carried = Vec::new();
                 let calls = aggregate.iter().flat_map(|aggregate| &aggregate.calls);
                 for call in calls.filter(|call| call.function.holds_values()) {
-                    let earlier = before.clone().filter(|row| self.instant(row, reads_results) < start);
+                    let earlier = before.clone().filter(|row| self.instant(row, placement) < start);
                     let mut earlier: Vec<&KeyedRow> = earlier.collect();
                     earlier.sort_by_key(|row| row.time);
                     let mut earlier = earlier.into_iter().map(|row| row.id);
@@ -123,7 +123,7 @@ impl TraceReader<'_> {
                 }
                 carried.sort_unstable();
                 carried.dedup();
-                let within = before.filter(|row| (start..end).contains(&self.instant(row, reads_results)));
+                let within = before.filter(|row| (start..end).contains(&self.instant(row, placement)));
                 carried.into_iter().chain(within.map(|row| row.id)).collect()
             }
             Op::Window { window: Window::Count { size, slide }, .. } => {
@@ -216,8 +216,8 @@ impl TraceReader<'_> {
         let own = KeyedRow { id, time: self.time(id), place: self.place(id), key };
         let similar = self.with_similar_key(node, &of_output, &own.key);
         let later = similar[similar.partition_point(|result| result.place < own.place)..].iter();
-        let instant =
-            self.instant(&own, op.is_time_window() && !result_producers(&self.plan.nodes, id.node).is_empty());
+        let placement = if op.is_time_window() { Placement::of(&self.plan.nodes, id.node) } else { Placement::None };
+        let instant = self.instant(&own, placement);
         let is_release = matches!(op, Op::Window { aggregate: None, .. });
         let mut later =
             later.filter(|result| is_same_key(&result.key, &own.key) && (!is_release || self.is_copy(result.id, id)));

@@ -33,6 +33,17 @@ impl Diagnostic {
         Diagnostic { code, severity, span, message: message.into(), help: None }
     }
 
+    /// Returns whether this is an error about a program that can run, but would not do what it says (E08xx). A program
+    /// that was deployed before the error existed keeps running.
+    pub fn is_refusal(&self) -> bool {
+        self.code.starts_with("E08")
+    }
+
+    /// Returns whether the program has no plan.
+    pub fn is_fatal(&self) -> bool {
+        self.severity == Severity::Error && !self.is_refusal()
+    }
+
     /// Returns the name that its help suggests for the text at its span.
     pub fn suggestion(&self) -> Option<&str> {
         crate::suggestion::suggested(self.help.as_deref()?)

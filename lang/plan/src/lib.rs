@@ -3,6 +3,7 @@
 //! The crates that run plans depend on this one and not on `rarog-lang`, so a change to the parser or the checker does
 //! not rebuild them. Tests that need the compiler are in `rarog-lang`.
 
+mod alarm_checks;
 pub mod codec;
 pub mod describe;
 pub mod diagnostic;

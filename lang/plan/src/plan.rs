@@ -11,6 +11,7 @@
 mod absence;
 mod aggregate_function;
 mod alarm;
+mod definitions;
 mod disorder;
 mod division;
 mod emission;
@@ -33,7 +34,8 @@ pub use aggregate_function::{
     AccumulatorKind, AggregateFn, AggregateMemory, AggregateName, AggregateParameter, AggregateProperties,
     ParameterKind,
 };
-pub use alarm::{Alarm, AlarmCommandFields, AlarmRecord, command_inputs};
+pub use alarm::{Alarm, AlarmChecks, AlarmCommandFields, AlarmRecord, command_inputs};
+pub use definitions::definitions;
 pub use disorder::{OrderKey, RecordOrder};
 pub use expr_operator::{BinOp, UnOp};
 pub use join_key::{EquivalenceClass, equivalence_classes, join_key};
@@ -43,7 +45,7 @@ pub use operator::{
     TimeDependence, TopicPart,
 };
 pub use payload::{Payload, PayloadFormat, RowShape, Series, emit_before};
-pub use placing::result_producers;
+pub use placing::{Placement, derives_from_results, result_producers};
 pub use remember::{Reach, Remember, Trailing, TrailingRange};
 pub use signal::{AlarmSignal, SIGNAL_OPERANDS, SignalChart, SignalLimit, charted};
 pub use step_graph::{StateTrigger, StepCandidate, StepGraph, StepState, StepSwitch, StepWait};
@@ -114,6 +116,9 @@ pub struct Plan {
     /// The source text of each node. Empty in plans from 0.2.0.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub written: Vec<Option<WrittenOperator>>,
+    /// The same program by the rules of 0.5.0, if they differ for it.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub earlier: Vec<Plan>,
     /// The pipeline's group. Within a process, tables with the same name and group share memory.
     #[serde(skip)]
     pub group: Option<Arc<str>>,
@@ -182,11 +187,22 @@ impl Plan {
 
     /// Returns whether any operator downstream of `input` depends on event time.
     pub fn needs_event_time(&self, input: InputId) -> bool {
+        self.reaches(input, |op| op.properties().time != TimeDependence::Timeless)
+    }
+
+    /// Returns whether any operator downstream of `input` has a length of time.
+    pub fn measures_event_time(&self, input: InputId) -> bool {
+        self.reaches(input, |op| {
+            op.is_time_window() || op.durations().iter().any(|(_, ns)| ns.is_some_and(|ns| ns > 0))
+        })
+    }
+
+    fn reaches(&self, input: InputId, is_wanted: impl Fn(&Op) -> bool) -> bool {
         let mut reached = vec![false; self.nodes.len()];
         self.nodes.iter().enumerate().any(|(id, node)| {
             let begins = matches!(node.op, Op::Input(of) if of == input);
             reached[id] = begins || node.inputs.iter().any(|source| reached[*source as usize]);
-            reached[id] && node.op.properties().time != TimeDependence::Timeless
+            reached[id] && is_wanted(&node.op)
         })
     }
 
@@ -307,6 +323,9 @@ pub struct Branch {
     pub condition: Option<Expr>,
     /// For each column of the merge's layout, the corresponding input column, if any.
     pub columns: Vec<Option<u32>>,
+    /// The columns of the merge's layout that are true for the records that this branch passes.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub marks: Vec<u32>,
 }
 
 /// A part of an alert's message.
@@ -379,6 +398,23 @@ impl AggregateCall {
     /// The call that tracks a key's last activity in a window with `empty:`.
     pub const LATEST_TIME: AggregateCall =
         AggregateCall { function: AggregateFn::Max, argument: Some(Expr::EventTime) };
+
+    /// Returns the `where:`, the value and the `gaps:` of a function that holds values.
+    ///
+    /// Its argument is `[time, value, ends]`. If the value is not one that it takes, `ends` says whether the one before
+    /// ends. A `where:` is a condition around the value, or with `gaps: false` around the array.
+    pub fn held_parts(&self) -> Option<(Option<&Expr>, &Expr, Option<bool>)> {
+        fn unfiltered(expr: &Expr) -> (Option<&Expr>, &Expr) {
+            match expr {
+                Expr::If(filter, value, otherwise) if **otherwise == Expr::Const(Value::Null) => (Some(filter), value),
+                _ => (None, expr),
+            }
+        }
+        let (outer, Expr::Array(parts)) = unfiltered(self.argument.as_ref()?) else { return None };
+        let (filter, value) = if outer.is_some() { (outer, parts.get(1)?) } else { unfiltered(parts.get(1)?) };
+        let gaps = if let Some(Expr::Const(Value::Bool(gaps))) = parts.get(2) { Some(*gaps) } else { None };
+        self.function.holds_values().then_some((filter, value, gaps))
+    }
 }
 
 /// A windowed join of streams.
@@ -882,4 +918,6 @@ pub enum Builtin {
     InNetwork,
     Captures,
     AddTime,
+    /// A duration as an int, by which aggregate functions take it. Programs cannot call it.
+    Nanos,
 }

@@ -40,7 +40,9 @@ pub fn analyze(text: &str, options: &CompileOptions) -> Analysis {
     let names = problems.names.take().unwrap_or_default();
     let mut analysis = Analysis { diagnostics: problems.finish(), sources, plan: None, loaded, names };
     analysis.drop_follow_on_errors();
-    analysis.plan = analysis.diagnostics.iter().all(|problem| problem.severity == Severity::Warning).then_some(plan);
+    if analysis.diagnostics.iter().all(|problem| problem.severity == Severity::Warning) {
+        analysis.plan = plan;
+    }
     analysis
 }
 

@@ -2,7 +2,7 @@
 
 use super::declared::FnType;
 use super::dependency::{DeclarationId, DependencyNode};
-use super::expression::{EmittedShape, Expressions, Frame, Global, Local, Reassignment, is_within};
+use super::expression::{EmittedShape, Expressions, Frame, Global, Local, Reassignment, is_long_range, is_within};
 use super::name_log::{NameMeaning, NameUse};
 use super::scope::{EmptyScope, Scope, TypedExpr};
 use super::types;
@@ -10,6 +10,7 @@ use crate::ast::{self, Arg, AstExpr, ExprKind, Ident, LetKind, StmtKind};
 use crate::diagnostic::Diagnostic;
 use crate::limits::CONSTANT_STEPS;
 use crate::plan::{self, Body, Expr, Stmt};
+use crate::span::Span;
 use crate::value::{Type, Value};
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
@@ -29,20 +30,27 @@ impl Expressions<'_> {
         }
         for (id, node) in declared.nodes_in_order() {
             match node {
-                DependencyNode::Function(function) => self.functions[id] = self.lower_function(id, function),
+                DependencyNode::Function(function) => self.functions[id] = self.lower_function(id, function, &[]),
                 DependencyNode::Global(global) => self.lower_global(id, global),
             }
         }
     }
 
-    fn lower_function(&mut self, id: DeclarationId, function: &ast::FnDecl) -> plan::Function {
+    /// `arguments` has the types of one call, or is empty.
+    pub(super) fn lower_function(
+        &mut self,
+        id: DeclarationId,
+        function: &ast::FnDecl,
+        arguments: &[Type],
+    ) -> plan::Function {
+        let argument = |slot: u32| arguments.get(slot as usize).cloned().unwrap_or_default();
         let FnType { params, ret } = FnType::clone(self.declared.signature(id));
         let result = (function.name.clone(), ret.clone());
         let mut frame = Frame::for_function(result);
         for ((name, ty), written) in params.iter().zip(&function.params) {
             let slot = frame.slot();
             let declared = ty.clone();
-            let ty = ty.clone();
+            let ty = if *ty == Type::Any && !self.declared.is_reassigned(name) { argument(slot) } else { ty.clone() };
             if frame.find(name).is_some() {
                 continue;
             }
@@ -61,7 +69,7 @@ impl Expressions<'_> {
         let fields: Vec<(Arc<str>, Type)> = fields.map(|name| (name, Type::Any)).collect();
         for (name, _) in &fields {
             let slot = frame.slot();
-            frame.record_fields.insert(name.clone(), slot);
+            frame.record_fields.insert(name.clone(), TypedExpr { expr: Expr::Local(slot), ty: argument(slot) });
         }
         let params = params.into_iter().chain(fields).collect();
         let outer = std::mem::replace(&mut self.frame, frame);
@@ -100,11 +108,17 @@ impl Expressions<'_> {
 
     fn evaluate_global(&mut self, id: DeclarationId, global: &ast::Let) -> Global {
         let error_count = self.error_count();
-        let typed = self.check(&global.value, &mut EmptyScope);
+        let mut typed = self.check(&global.value, &mut EmptyScope);
+        if let ExprKind::Range(inclusive, symbol, from, to) = &global.value.kind {
+            let range = self.range(*inclusive, *symbol, from, to, &mut EmptyScope).expr;
+            if is_long_range(&range) {
+                typed.expr = Expr::Const(Value::Null);
+            }
+            self.ranges.insert(global.name.name.clone(), range);
+        }
         let declared = global.ty.as_ref().map(|_| self.declared.signature(id).ret.clone());
         self.check_declared(&global.name, declared.as_ref(), &typed.ty);
-        self.convert_number(&global.value, declared.as_ref());
-        self.define_number(&global.name, &global.value);
+        self.trace_assignment(global.name.span, declared.as_ref(), &global.value);
         if self.error_count() != error_count {
             return Global::Invalid;
         }
@@ -123,6 +137,14 @@ impl Expressions<'_> {
             return Global::Invalid;
         }
         Global::Value(value, ty)
+    }
+
+    fn trace_assignment(&mut self, name: Span, declared: Option<&Type>, value: &AstExpr) {
+        match declared {
+            Some(Type::Int) => self.quotients.need_integer(value.span, "an int"),
+            None | Some(Type::Any) => self.quotients.assign(name, value.span),
+            Some(_) => {}
+        }
     }
 
     /// Reports E0301 if the value can never have the declared type.
@@ -208,8 +230,7 @@ impl Expressions<'_> {
         let value = self.check(&binding.value, scope);
         let declared = binding.ty.as_ref().map(|ty| self.resolve_type(ty));
         self.check_declared(&binding.name, declared.as_ref(), &value.ty);
-        self.convert_number(&binding.value, declared.as_ref());
-        self.define_number(&binding.name, &binding.value);
+        self.trace_assignment(binding.name.span, declared.as_ref(), &binding.value);
         let reassignment = match binding.kind {
             LetKind::Var => Reassignment::Allowed,
             LetKind::Let if self.frame.emits && self.declared.is_reassigned(&binding.name.name) => {
@@ -231,8 +252,8 @@ impl Expressions<'_> {
         Stmt::Set(slot, stored, value.expr)
     }
 
-    fn assignment(&mut self, name: &Ident, value: &AstExpr, scope: &mut dyn Scope) -> Option<Stmt> {
-        let value = self.check(value, scope);
+    fn assignment(&mut self, name: &Ident, written: &AstExpr, scope: &mut dyn Scope) -> Option<Stmt> {
+        let value = self.check(written, scope);
         let Some(Local { slot, declared, reassignment, span, .. }) = self.frame.find(&name.name).cloned() else {
             self.no_such_variable(name);
             return None;
@@ -254,6 +275,7 @@ impl Expressions<'_> {
             }
         }
         self.check_declared(name, Some(&declared), &value.ty);
+        self.trace_assignment(span, Some(&declared), written);
         Some(Stmt::Set(slot, declared, value.expr))
     }
 
@@ -276,13 +298,14 @@ impl Expressions<'_> {
     }
 
     fn for_loop(&mut self, name: &Ident, iterated: &AstExpr, body: &[ast::AstStmt], scope: &mut dyn Scope) -> Stmt {
+        self.quotients.need_integer(iterated.span, "the count of a loop");
         // The range is not materialized, because it may exceed the maximum array length.
         let iterated = match &iterated.kind {
             ExprKind::Range(inclusive, symbol, from, to) => self.range(*inclusive, *symbol, from, to, scope),
             _ => self.check(iterated, scope),
         };
         if iterated.ty == Type::Str {
-            let problem = Diagnostic::new("W0301", name.span, "a loop over a string never runs");
+            let problem = Diagnostic::new("E0805", name.span, "a loop over a string never runs");
             self.report(
                 problem.help("iterate over characters with for i in 0..len(word): and word[i], or over words with split(word, \" \")"),
             );
@@ -322,8 +345,7 @@ impl Expressions<'_> {
     fn check_result(&mut self, value: &AstExpr, typed: &TypedExpr) {
         if let Some((name, declared)) = self.frame.result.clone() {
             self.check_declared(&name, Some(&declared), &typed.ty);
-            self.convert_number(value, Some(&declared));
-            self.define_number(&name, value);
+            self.trace_assignment(name.span, Some(&declared), value);
         }
     }
 
@@ -347,6 +369,7 @@ impl Expressions<'_> {
             if !names.insert(item.name.clone()) {
                 self.report(Diagnostic::new("E0217", item.span, format!("field {} is given twice", item.name)));
             }
+            self.note_emitted(&item.name, &value.ty);
             // Only a literal null is kept in the record, so wrap a computed null to distinguish it.
             let computed_null = value.expr == Expr::Const(Value::Null) && arg.value.kind != ExprKind::Null;
             let value = if computed_null { Expr::Convert(Type::Any, Box::new(value.expr)) } else { value.expr };

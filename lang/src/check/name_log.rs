@@ -28,7 +28,7 @@ pub struct NameUse {
     pub ty: Option<Type>,
 }
 
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub struct NameLog {
     pub uses: Vec<NameUse>,
     /// The names that could replace [`PLACEHOLDER`].

@@ -11,7 +11,7 @@ const MAX_SUGGESTIONS: usize = 100;
 
 /// Collects diagnostics. Duplicates with the same code and span are dropped, so an error in a `for` template is
 /// reported once.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub struct Problems {
     list: Vec<Diagnostic>,
     seen: HashSet<(&'static str, Span)>,
@@ -44,8 +44,14 @@ impl Problems {
         did_you_mean(name, known().iter().map(AsRef::as_ref))
     }
 
+    /// Returns whether there are errors other than refusals.
     pub fn has_errors(&self) -> bool {
-        self.list.iter().any(|problem| problem.severity == Severity::Error)
+        self.list.iter().any(Diagnostic::is_fatal)
+    }
+
+    /// Returns whether the plan is complete, although this build may not support it (E0900).
+    pub fn has_plan(&self) -> bool {
+        self.list.iter().all(|problem| !problem.is_fatal() || problem.code == "E0900")
     }
 
     /// Returns the diagnostics in source order. E0900 (not supported by this build) is dropped if there are other

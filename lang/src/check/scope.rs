@@ -60,6 +60,11 @@ pub trait Scope {
     /// Called when a member of an untyped column is read.
     fn reads_member(&mut self, _column: u32, _member: &Arc<str>) {}
 
+    /// Returns a condition that is true if a column is null because the record says so, rather than lacks it.
+    fn sent_null(&mut self, _column: u32) -> Option<Expr> {
+        None
+    }
+
     /// Returns whether a record is in scope. If so, `event_time()` and `event_type()` are allowed, and an unknown name
     /// is E0206 instead of E0207.
     fn has_record(&self) -> bool;

@@ -60,13 +60,10 @@ fn golden_cases_report_expected_errors() {
 }
 
 /// Warnings that a program probably does not mean what it says.
-const TRAPS: [&str; 21] = [
-    "W0211", "W0212", "W0305", "W0306", "W0307", "W0308", "W0309", "W0411", "W0412", "W0413", "W0414", "W0415",
-    "W0506", "W0518", "W0520", "W0521", "W0522", "W0523", "W0530", "W0531", "W0610",
-];
+const TRAPS: [&str; 10] = ["W0211", "W0307", "W0308", "W0309", "W0411", "W0415", "W0518", "W0520", "W0522", "W0523"];
 
 /// The golden cases and guides that do what a warning describes, to show its outcome.
-const TRUE_WARNINGS: &str = "agg-arguments:W0307 and-any-assignment:W0414 emit-nulls:W0211 seq-and-members:W0414";
+const TRUE_WARNINGS: &str = "emit-nulls:W0211";
 
 #[test]
 fn golden_cases_and_guides_have_no_false_warnings() {

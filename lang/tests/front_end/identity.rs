@@ -1,13 +1,17 @@
 //! Tests which edits keep the state of an operator, and that stored identities keep their meaning.
 
 use rarog_lang::compile::compile;
-use rarog_lang::identity::migrate::identities;
+use rarog_lang::identity::migrate::{earlier_plans, identities};
 use rarog_lang::identity::*;
 use rarog_lang::plan::Plan;
 
 fn plan(text: &str) -> Plan {
     let compiled = compile(text, &Default::default());
-    compiled.plan.or(compiled.draft).unwrap_or_else(|| panic!("{:?} in {text}", compiled.diagnostics))
+    compiled
+        .plan
+        .or(compiled.refused)
+        .or(compiled.draft)
+        .unwrap_or_else(|| panic!("{:?} in {text}", compiled.diagnostics))
 }
 
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -245,7 +249,9 @@ fn earlier_identities_are_those_of_the_release() {
         for lineage in expected.iter_mut().filter_map(|(_, lineage)| lineage.as_mut()) {
             *lineage = without_fields(lineage);
         }
-        assert_eq!(identities(&plan(source)), expected, "{source}");
+        // Descriptions leave out the default of `carry:`, which has changed.
+        let text = |all| serde_json::json!(all).to_string().replace(", carry: true", "").replace(", carry: false", "");
+        assert_eq!(text(identities(&earlier_plans(&plan(source))[0])), text(expected), "{source}");
     }
 }
 

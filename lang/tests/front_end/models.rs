@@ -49,20 +49,20 @@ fn inputs_have_the_types_of_the_model() {
 }
 
 #[test]
-fn warns_if_missing_does_not_suit_the_model() {
-    check("missing-xgboost", "inputs: [a, a], outputs: [p]", "W0290");
+fn missing_is_optional() {
+    check("missing-xgboost", "inputs: [a, a], outputs: [p]", "");
     check("missing-xgboost", "inputs: [a ?? 0.0, 1], outputs: [p]", "");
     check("missing-xgboost", "inputs: [a, a], outputs: [p], missing: true", "");
     check("missing-xgboost", "inputs: [a, a], outputs: [p], missing: false", "");
     check("missing-xgboost", "inputs: [a, a], outputs: [p], missing: 1", "E0305 missing takes true or false");
     check("forest-binary", "inputs: [a, a, a, a], outputs: [p]", "");
-    check("forest-binary", "inputs: [a, a, a, a], outputs: [p], missing: true", "W0292");
+    check("forest-binary", "inputs: [a, a, a, a], outputs: [p], missing: true", "");
 }
 
 #[test]
-fn warns_if_an_output_is_named_after_another_class() {
+fn output_that_is_named_after_another_class_is_refused() {
     let outputs = |outputs, expected| check("one-hot", &format!("inputs: [a, a, city], outputs: {outputs}"), expected);
-    outputs("[fraud]", "W0291 output fraud gets the score of class \"ok\", not of \"fraud\"");
+    outputs("[fraud]", "E0804 output fraud would get the score of class \"ok\", not of \"fraud\"");
     outputs("[OK, Fraud]", "add `classes: [\"ok\", \"fraud\"]`");
     outputs("[fraud, ok]", "");
     outputs("[ok]", "");

@@ -1,4 +1,4 @@
-//! Warnings about valid programs that do not do what they seem to, and the programs that they suggest.
+//! Warnings and refusals of programs that do not do what they seem to, and the programs that they suggest.
 
 use rarog_lang::compile::{CompileOptions, compile};
 use rarog_lang::format::format;
@@ -6,10 +6,10 @@ use rarog_lang::format::format;
 const EVENTS: &str =
     "event A: v: int, k: str, ts: timestamp\nevent S: v: int, w: int, x: float, k: str, ts: timestamp\n";
 
-/// Returns the code and help of each warning about a valid stream.
+/// Returns the code and help of each warning or refusal.
 fn warnings(stream: &str) -> Vec<(&'static str, String)> {
     let compiled = compile(&format!("{EVENTS}stream R = {stream}\n"), &CompileOptions::default());
-    assert!(compiled.plan.is_some(), "{stream}: {:?}", compiled.diagnostics);
+    assert!(compiled.plan.is_some() || compiled.refused.is_some(), "{stream}: {:?}", compiled.diagnostics);
     compiled.diagnostics.into_iter().map(|found| (found.code, found.help.unwrap_or_default())).collect()
 }
 
@@ -47,7 +47,7 @@ fn leading_absence_of_own_events() {
         "not A -> S -> (A -> A)? -> S",
         "not A -> A -> not S",
     ];
-    assert_sequences("W0407", &traps, &sensible);
+    assert_sequences("E0813", &traps, &sensible);
     let suggested = "Gaps where gap is null or gap > 1m -> Gaps.times(2) .within(1m) .emit(one: 1)\n\
                      stream Gaps = A .remember(gap: event_time() - prev(event_time()))";
     assert_eq!(warnings(suggested), []);
@@ -72,7 +72,7 @@ fn absence_after_a_loop_of_the_same_events() {
         "S -> A+ as a -> not A where v < a.v",
         "(A -> S)+ -> not S",
     ];
-    assert_sequences("W0408", &traps, &sensible);
+    assert_sequences("E0814", &traps, &sensible);
 }
 
 #[test]
@@ -94,7 +94,7 @@ fn condition_needs_a_previous_event() {
         "A+ where v > sum(a.v) as a",
         "S -> A+ as a -> S where v > max(a.v)",
     ];
-    assert_sequences("W0409", &traps, &sensible);
+    assert_sequences("E0815", &traps, &sensible);
 }
 
 #[test]
@@ -115,7 +115,7 @@ fn optional_first_step() {
 #[test]
 fn percentile_one() {
     let stream = |q| format!("A .window(1m) .aggregate(p: percentile(v, {q})) .emit(one: 1)");
-    assert_warning(&stream("1"), "W0304", "0.01");
+    assert_warning(&stream("1"), "E0808", "0.01");
     for q in ["0", "0.01", "1.0", "2", "100"] {
         assert_eq!(warnings(&stream(q)), [], "{q}");
     }
@@ -151,48 +151,9 @@ fn assert_streams(code: &str, traps: &[(&str, &str)], sensible: &[&str]) {
 }
 
 #[test]
-fn quotients_of_integers() {
-    let traps = [
-        ("S .where(v / w > 0.05)", "`to_float(v) / w`"),
-        ("S .where(0.05 < (v + 1) / w)", "`to_float((v + 1)) / w`"),
-        ("S .select(f: x * (9 / 5) + 32)", "to_float(9) / 5"),
-        ("S .select(f: v / w * 100)", "to_float(v) / w"),
-        ("S .select(f: to_float(v / w))", "to_float(v) / w"),
-        ("S .select(f: round(v / w, 2))", "to_float(v) / w"),
-        ("S .select(r: v / w, x) .select(r, x) .where((r ?? 0) > x)", "to_float(v) / w"),
-        ("Rates .where(r > 0.5) .emit(r)\nstream Rates = S .remember(r: v / w)\nstream T = S", "to_float(v) / w"),
-        ("S .window(1m) .aggregate(r: count(where: v > 1) / count())", "to_float(count(where: v > 1)) / count()"),
-        (
-            "S .window(1m) .aggregate(e: count(where: v > 1), n: count()) .select(p: 100 * e / n)",
-            "to_float(100 * e) / n",
-        ),
-        ("S .window(1m) .aggregate(r: avg(v / w))", "to_float(v) / w"),
-        ("S .select(r: f(v, w)) .emit(r)\nfn f(a: int, b: int) -> float:\n    a / b\nstream T = S", "to_float(a) / b"),
-    ];
-    let sensible = [
-        "S .where(v / 10 > 5)",
-        "S .where(to_float(v) / w > 0.05)",
-        "S .where(x / w > 0.05)",
-        "S .select(f: to_int(v / 256) * 0.1)",
-        "S .select(bucket: v / 100 * 100)",
-        "S .select(r: v / w) .select(r: v2(r)) .where(r > 0.5) .emit(r)\nfn v2(a: int) -> int:\n    a\nstream T = S",
-        "S .window(1m) .aggregate(r: floor(count(where: v > 1) / count()), half: count() / 2)",
-    ];
-    assert_streams("W0305", &traps, &sensible);
-}
-
-#[test]
-fn floats_in_ranges() {
-    let traps = [("S .where(x in 18..=25)", "`x >= 18 and x <= 25`"), ("S .where(x not in 0..w)", "`x < 0 or x >= w`")];
-    assert_streams("W0306", &traps, &["S .where(v in 18..=25)", "S .where(round(x) in 18..=25)"]);
-}
-
-#[test]
 fn aggregates_that_suggest_another_meaning() {
-    let traps = [
-        ("S .window(1m) .aggregate(n: count(v > 1))", "where:"),
-        ("S .window(1m) .aggregate(n: top_k(x, 3))", "top_by"),
-    ];
+    assert_warning("S .window(1m) .aggregate(n: count(v > 1)) .emit(n)", "E0809", "where:");
+    let traps = [("S .window(1m) .aggregate(n: top_k(x, 3))", "top_by")];
     assert_streams("W0307", &traps, &["S .window(1m) .aggregate(n: count(where: v > 1), m: count(x), t: top_k(k, 3))"]);
 }
 
@@ -226,7 +187,7 @@ fn conditions_that_are_never_true() {
         "S .alarm(when: v > 1, repeat: 1m) .where(alarm == 'reminder' and alarm_reminders == 2)",
         "S .alarm(when: v > 1) .where(v <= 1 and alarm_cause is null)",
     ];
-    assert_streams("W0520", &traps, &sensible);
+    assert_streams("E0822", &traps, &sensible);
 }
 
 #[test]
@@ -234,7 +195,7 @@ fn counts_that_are_never_zero() {
     let traps = [
         ("S .window(1m) .aggregate(n: count()) .alarm(when: n == 0)", "`.window(1m, empty: 1h)`"),
         ("S .window(1m) .aggregate(none: count() < 1) .where(none)", "empty: 1h"),
-        ("S .remember(n: count(over: 5m)) .alarm(when: n == 0)", "silent:"),
+        ("S .remember(n: count(over: 5m)) .where(n == 0)", "silent:"),
         (
             "Counts .alarm(when: 1 > n) .emit(n)\nstream Counts = S .window(1m) .aggregate(n: count())\nstream T = S",
             "empty: 1h",
@@ -245,7 +206,7 @@ fn counts_that_are_never_zero() {
         "S .window(1m) .aggregate(n: count(where: v > 1)) .having(n == 0)",
         "S .remember(n: count(over: 5m, current: false)) .where(n == 0)",
     ];
-    assert_streams("W0506", &traps, &sensible);
+    assert_streams("E0818", &traps, &sensible);
 }
 
 #[test]
@@ -261,14 +222,14 @@ fn alarms_that_never_clear() {
     ];
     let sensible =
         ["S .where(x > -50.0) .alarm(when: x > 8.0, clear: x < 7.0)", "S .where(k == 'a') .alarm(when: v > 1)"];
-    assert_streams("W0521", &traps, &sensible);
+    assert_streams("E0823", &traps, &sensible);
 }
 
 #[test]
 fn alarms_without_a_record_for_zero() {
     let traps = [
         (
-            "S .where(v >= 500) .remember(n: count(over: 5m)) .alarm(when: n >= 3)",
+            "S .where(v >= 500) .remember(n: count(over: 5m)) .where(w > 0) .alarm(when: n >= 3)",
             "`.window(5m, sliding: 1m, empty: 1h)",
         ),
         ("S .window(1m) .aggregate(n: count()) .alarm(when: n >= 3)", "empty: 1h"),
@@ -282,6 +243,8 @@ fn alarms_without_a_record_for_zero() {
         "S .window(1m) .aggregate(n: count(where: v >= 500)) .alarm(when: n >= 3)",
         "S .window(1m) .aggregate(n: sum(x)) .alarm(when: n > 100.0)",
         "S .window(1m) .aggregate(n: avg(x)) .alarm(when: n < 3.0)",
+        "S .where(v >= 500) .remember(n: count(over: 5m)) .alarm(when: n >= 3)",
+        "S .remember(n: count(over: 5m)) .alarm(when: n == 0)",
         "S .remember(n: count(over: 10, where: v > 1)) .alarm(when: n >= 3)",
         "S .window(1m) .aggregate(n: count()) .alarm(when: n < 3, silent: 5m)",
     ];
@@ -327,13 +290,6 @@ fn sequence_settings_without_effect() {
     ];
     assert_sequences("W0411", &traps, &sensible);
     assert_warning("sequence(a: A, s: not S .within(5s)) .within(1m) .emit(one: 1)", "W0411", "not S.during(5s)");
-}
-
-#[test]
-fn leading_and_before_a_timed_step() {
-    let traps = [("(A AND S) -> S", "SEQ(A, B, C) OR SEQ(B, A, C) within 1m")];
-    assert_sequences("W0414", &traps, &["(A AND S)", "S -> (A AND S) -> A", "(A AND S) -> not A"]);
-    assert_warning("(A AND S) -> S .emit(one: 1)", "W0401", ".within(d)");
 }
 
 #[test]
@@ -384,12 +340,12 @@ fn emitted_types_that_cannot_be_told_apart() {
 #[test]
 fn sequences_that_never_match() {
     let traps = [("A -> not S -> S", "not S.during"), ("A -> S where v > 1 .not(S)", "a condition")];
-    assert_sequences("W0412", &traps, &["A -> not S where v > 1 -> S", "A -> not S.during(5s) -> S", "A -> S .not(A)"]);
+    assert_sequences("E0816", &traps, &["A -> not S where v > 1 -> S", "A -> not S.during(5s) -> S", "A -> S .not(A)"]);
     let traps = [
         ("A -> not S.during(40s) -> not A.during(40s)", "at least 80s"),
         ("A -> not S.during(1m) -> A", "plus the time"),
     ];
-    assert_sequences("W0413", &traps, &["A -> not S.during(1m)"]);
+    assert_sequences("E0817", &traps, &["A -> not S.during(1m)"]);
     assert_eq!(warnings("A -> not S.during(1h) .emit(one: 1)"), []);
 }
 
@@ -410,12 +366,6 @@ fn fields_and_samples_that_prometheus_cannot_take() {
     assert_eq!(codes(".emit(k, v)", ""), ["W0213"]);
     assert_eq!(codes(".emit(k)", ", tags: [k]"), ["W0213"]);
     assert_eq!(codes(".emit(v)", ", measurement: 'web-app'"), ["W0213"]);
-}
-
-#[test]
-fn names_of_merged_inputs() {
-    let traps = [("merge(A, S) .window(1m) .aggregate(a: sum(A.v), s: sum(S.v))", "where: event_type() == \"S\"")];
-    assert_streams("W0212", &traps, &["merge(A, S) .window(1m) .aggregate(a: sum(A.v), s: sum(S.w))"]);
 }
 
 #[test]

@@ -115,7 +115,7 @@ fn order_sensitive_operators_group_sources() {
     for (stream, expected) in [
         (format!("{window} .aggregate(s: sum(v))"), None),
         (format!("{window} .aggregate(s: sum(v)) .remember(p: prev(s))"), None),
-        (format!("{window} .aggregate(s: sum(v)) .limit(3)"), Some(false)),
+        (format!("{window} .aggregate(s: sum(v)) .limit(3)"), None),
         (format!("{window} .aggregate(s: last(v))"), Some(true)),
         ("A -> B .within(1s)".into(), Some(true)),
         ("A -> B .within(1s) .watermark(out_of_order: 1s)".into(), None),

@@ -122,9 +122,7 @@ impl LivePipeline {
         let of_secondaries = self.primary().into_iter().flat_map(|(_, primary)| primary.incidents());
         let jumps = self.env().counters.clock_jumps.recent(RECENT).into_iter();
         let jumps = jumps.map(|text| ("per-key clocks".to_owned(), Incident::ClockJump(text)));
-        let nulls = self.env().counters.null_bodies.recent(RECENT).into_iter();
-        let nulls = nulls.map(|(stream, text)| (format!("stream {stream}"), Incident::NullBody(text)));
-        self.incidents.recent(Instant::now()).into_iter().chain(of_secondaries).chain(jumps).chain(nulls).collect()
+        self.incidents.recent(Instant::now()).into_iter().chain(of_secondaries).chain(jumps).collect()
     }
 
     pub fn redact(&self, text: &str) -> String {

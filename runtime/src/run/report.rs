@@ -195,9 +195,6 @@ impl RunReport {
         if count(&env.counters.trailing_disorder) > 0 {
             line(format!("records out of order for over: {}", count(&env.counters.trailing_disorder)));
         }
-        if count(&env.counters.null_bodies.count) > 0 {
-            line(format!("outputs with a null body, member or message: {}", count(&env.counters.null_bodies.count)));
-        }
         if count(&env.counters.missing_cells) > 0 {
             line(format!("CSV cells read as null (n/a, NaN, -, #N/A): {}", count(&env.counters.missing_cells)));
         }

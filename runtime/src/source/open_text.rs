@@ -387,6 +387,7 @@ impl OpenText {
             TextInput::Bytes { text, reader, name, decoder } => {
                 reader.limit(limit);
                 let part = reader.next(|reader| Ok(supply_from(text, reader)));
+                let part = part.and_then(|part| reader.require_columns(decoder, Some(&self.reading)).and(Ok(part)));
                 let part = part.map_err(|error| InputError::Text { name: name.clone(), error })?;
                 for note in &reader.notes(name, decoder, Some(&self.reading)) {
                     (self.start.log)(note);

@@ -27,7 +27,7 @@ fn send(connector: u32, params: &[(&str, &str)]) -> Node {
 /// A node that needs source clocks.
 fn clocked() -> Node {
     Node {
-        op: Op::Distinct { by: vec![], within: Some(1), per_window: false, corrected: None, forgets: false },
+        op: Op::Distinct { by: vec![], within: Some(1), per_window: false, corrected: None, forgets: false, keys: 0 },
         ..send(0, &[])
     }
 }

@@ -55,8 +55,9 @@ pub fn plan(case: &Case) -> Arc<Plan> {
 
 pub fn plan_of(program: &str) -> Arc<Plan> {
     let options = CompileOptions { connector_kinds: KINDS, ..CompileOptions::default() };
-    let compiled = compile(program, &options);
-    Arc::new(compiled.plan.unwrap_or_else(|| panic!("{program}{:?}", compiled.diagnostics)))
+    let mut compiled = compile(program, &options);
+    // Refused programs still run if they were deployed before.
+    Arc::new(compiled.take_stored_plan().unwrap_or_else(|| panic!("{program}{:?}", compiled.diagnostics)))
 }
 
 pub fn check(case: &Case) -> Result<(), String> {

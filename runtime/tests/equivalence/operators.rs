@@ -39,6 +39,7 @@ operators! {
         (Op::Distinct { within: None, .. }, _),
         (Op::Distinct { within: Some(_), .. }, _),
         (Op::Limit(_), _),
+        (Op::KeyedLimit { .. }, _),
         (Op::Join(_), _),
         (Op::Sequence(_), None),
         (Op::Sequence(_), Some(SequenceSummary::Trends(_))),

@@ -31,7 +31,7 @@ pub fn compare_cases(default_count: u64, min_exact_percent: u64, generate: Gener
     println!("{percent} % of {sample} cases are compared exactly, and {partly} % in part; exceptions: {exceptions:#?}");
     let manual = fs::read_to_string(checkout().join("docs/reference/determinism.md")).unwrap();
     for exception in exceptions.keys() {
-        assert!(manual.contains(exception), "determinism.md does not say: {exception}");
+        assert!(manual.contains(exception), "the manual does not say: {exception}");
     }
     assert!(percent >= min_exact_percent, "only {percent} % of the cases are compared exactly");
     check_cases(default_count, generate, run_and_compare);

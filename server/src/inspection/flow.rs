@@ -38,7 +38,6 @@ pub fn read(live: &LivePipeline, counts: fn(&Gauges) -> Vec<OperatorCounts>) -> 
         missing_cells,
         skipped_values: live.env().counters.skipped_values.load(std::sync::atomic::Ordering::Relaxed),
         trailing_disorder: live.env().counters.trailing_disorder.load(std::sync::atomic::Ordering::Relaxed),
-        null_bodies: live.env().counters.null_bodies.count.load(std::sync::atomic::Ordering::Relaxed),
         rounded_numbers: live.env().counters.rounded_numbers.load(std::sync::atomic::Ordering::Relaxed),
         unscored: live.env().counters.unscored.load(std::sync::atomic::Ordering::Relaxed),
         sequence_gaps,

@@ -63,20 +63,13 @@ impl RecentFaults {
             lost_sessions: metrics.connectors.iter().map(|of| of.sessions_lost).sum(),
             maybe_repeated: metrics.connectors.iter().map(|of| of.messages_maybe_repeated).sum(),
         };
-        let mut incidents = pipeline.incidents();
-        // One body can have many nulls, and each worker reports them. They must not displace other incidents.
-        incidents.sort_by_key(|(endpoint, incident)| match incident {
-            Incident::NullBody(text) => Some((endpoint.clone(), text.clone())),
-            _ => None,
-        });
-        incidents.dedup();
+        let incidents = pipeline.incidents();
         let incidents = incidents.into_iter().filter_map(|(endpoint, incident)| {
             let (check, text) = match incident {
                 Incident::InputGap(text) => (Check::InputGap, text),
                 Incident::LostOutputs(text) => (Check::LostOutputs, text),
                 Incident::Impaired(text) => (Check::Impaired, text),
                 Incident::ClockJump(text) => (Check::ClockJump, text),
-                Incident::NullBody(text) => (Check::NullBody, text),
                 Incident::Refusing(text) => (Check::Undeliverable, text),
                 Incident::Recovered | Incident::Accepting => return None,
             };

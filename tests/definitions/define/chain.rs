@@ -3,6 +3,7 @@
 use super::aggregate;
 use super::join::Joined;
 use super::key;
+use super::origin::Origin;
 use super::remember::Remembering;
 use super::sequence::Matching;
 use super::window::{InsertOutcome, Windowed};
@@ -64,7 +65,8 @@ enum Stage<'p> {
     },
     Limit {
         count: usize,
-        passed: usize,
+        /// The keys of the records that have passed.
+        passed: Vec<Vec<V>>,
     },
 }
 
@@ -76,7 +78,7 @@ struct Passed {
 }
 
 impl<'p> Chain<'p> {
-    pub fn new(stream: &'p Stream, reads_sessions: bool, is_delayed: bool) -> Chain<'p> {
+    pub fn new(stream: &'p Stream, origin: Origin, is_delayed: bool) -> Chain<'p> {
         let front = match &stream.source {
             Source::One(_) | Source::Late(_) => Front::Pass,
             Source::Merge(inputs) => Front::Merge(inputs),
@@ -85,7 +87,7 @@ impl<'p> Chain<'p> {
         };
         let outputs = Vec::new();
         let late = Vec::new();
-        let stages = stages(stream, reads_sessions, is_delayed);
+        let stages = stages(stream, origin, is_delayed);
         Chain {
             front,
             stages,
@@ -132,7 +134,9 @@ impl<'p> Chain<'p> {
                 let enters = |input: &&Input| {
                     input.of == from && input.condition.as_ref().is_none_or(|condition| holds(condition, &record))
                 };
-                inputs.iter().any(|input| enters(&input)).then_some(record)
+                let names = inputs.iter().filter(enters).flat_map(|input| [input.of.clone(), input.name.clone()]);
+                let merged_as = Vec::from_iter(names);
+                (!merged_as.is_empty()).then_some(Rec { merged_as, ..record })
             }
             Front::Join(join) if i128::from(record.time) < w => {
                 if join.accepts(from, &record) {
@@ -237,8 +241,12 @@ impl<'p> Chain<'p> {
                     records
                 }
                 Stage::Limit { count, passed } => {
-                    records.truncate(*count - *passed);
-                    *passed += records.len();
+                    records.retain(|record| {
+                        let key = key::of(record);
+                        let passes = passed.iter().filter(|other| key::same(other, &key)).count() < *count;
+                        passed.extend(passes.then_some(key));
+                        passes
+                    });
                     records
                 }
             };
@@ -247,7 +255,7 @@ impl<'p> Chain<'p> {
     }
 }
 
-fn stages(stream: &Stream, reads_sessions: bool, is_delayed: bool) -> Vec<Stage<'_>> {
+fn stages(stream: &Stream, mut origin: Origin, is_delayed: bool) -> Vec<Stage<'_>> {
     let mut stages = Vec::new();
     let mut windowed = false;
     for op in &stream.ops {
@@ -265,7 +273,7 @@ fn stages(stream: &Stream, reads_sessions: bool, is_delayed: bool) -> Vec<Stage<
             Op::Window(window) => {
                 windowed = true;
                 let aggregated = stream.ops.iter().any(|op| matches!(op, Op::Aggregate(_)));
-                Stage::Window(Windowed::new(*window, stream.allowed_lateness(), aggregated, reads_sessions))
+                Stage::Window(Windowed::new(*window, stream.allowed_lateness(), aggregated, origin))
             }
             Op::Aggregate(items) => {
                 let running = (!windowed).then(Vec::new);
@@ -275,9 +283,10 @@ fn stages(stream: &Stream, reads_sessions: bool, is_delayed: bool) -> Vec<Stage<
             Op::Distinct(by, within) => {
                 Stage::Distinct { by, within: *within, per_release: windowed, passed: Vec::new() }
             }
-            Op::Limit(count) => Stage::Limit { count: *count, passed: 0 },
+            Op::Limit(count) => Stage::Limit { count: *count, passed: Vec::new() },
             Op::OutOfOrder(_) | Op::AllowedLateness(_) => continue,
         });
+        origin = origin.after(op, matches!(stages.last(), Some(Stage::Aggregate { running: Some(_), .. })));
     }
     let is = |wanted: fn(&Op) -> bool| stream.ops.iter().any(wanted);
     if is(|op| matches!(op, Op::Process(_))) && !is(|op| matches!(op, Op::Emit(..))) {
@@ -331,7 +340,8 @@ fn aggregate_running(items: &[Item], all: &mut Vec<Rec>, record: Rec) -> Rec {
 }
 
 fn is_new(by: &[Ex], within: Option<i64>, per_release: bool, passed: &mut Vec<Passed>, record: &Rec) -> bool {
-    let values = if by.is_empty() { whole(record) } else { by.iter().map(|ex| ex.eval(record)).collect() };
+    let mut values = if by.is_empty() { whole(record) } else { by.iter().map(|ex| ex.eval(record)).collect() };
+    values.extend(key::of(record));
     let release = if per_release { record.release } else { None };
     let repeats = |before: &Passed| {
         before.release == release

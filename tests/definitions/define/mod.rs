@@ -12,6 +12,7 @@ mod bounds;
 pub mod chain;
 pub mod join;
 pub mod key;
+mod origin;
 mod remember;
 pub mod sequence;
 mod steps;
@@ -19,10 +20,11 @@ mod tolerance;
 pub mod window;
 
 use crate::definitions::events::Event;
-use crate::definitions::program::{FieldType, Op, Program, Source, Stream, Window};
+use crate::definitions::program::{FieldType, Program, Source, Stream};
 use crate::definitions::record::{Output, Rec};
 use crate::definitions::value::V;
 use chain::Chain;
+use origin::Origin;
 use rarog_lang::input_end::InputEnd;
 use std::collections::{BTreeMap, VecDeque};
 pub use tolerance::is_explicit;
@@ -76,7 +78,7 @@ struct Run<'p> {
 
 /// Runs a program. Returns `None` if it exceeds the work limit.
 pub fn run(program: &Program, events: &[Event], end: InputEnd) -> Option<Outcome> {
-    let chain = |stream| Chain::new(stream, reads_sessions(program, stream), is_delayed(program, stream));
+    let chain = |stream| Chain::new(stream, Origin::of_source(program, stream), is_delayed(program, stream));
     let chains = program.streams.iter().map(chain).collect();
     let mut run = Run { program, chains, outcome: Outcome::default(), clock: BEFORE, shown: ShownDisorder::default() };
     for event in events {
@@ -106,21 +108,6 @@ pub fn run(program: &Program, events: &[Event], end: InputEnd) -> Option<Outcome
 fn is_delayed(program: &Program, stream: &Stream) -> bool {
     let mut producers = program.streams.iter().filter(|other| stream.reads().contains(&other.name.as_str()));
     stream.out_of_order() > 0 || producers.any(|producer| is_delayed(program, producer))
-}
-
-/// Whether results of sessions reach the stream, directly or rolled up by time windows.
-fn reads_sessions(program: &Program, stream: &Stream) -> bool {
-    let gives_sessions = |producer: &Stream| {
-        let window = producer.ops.iter().find_map(|op| if let Op::Window(window) = op { Some(window) } else { None });
-        match window {
-            Some(Window::Session { .. }) => true,
-            Some(Window::Count { .. }) => false,
-            None if producer.ops.iter().any(|op| matches!(op, Op::Aggregate(_))) => false,
-            _ => reads_sessions(program, producer),
-        }
-    };
-    matches!(stream.source, Source::One(_) | Source::Merge(_))
-        && program.streams.iter().filter(|other| stream.reads().contains(&other.name.as_str())).any(gives_sessions)
 }
 
 /// Converts an event's fields to their declared types. The generator produces no type mismatches.

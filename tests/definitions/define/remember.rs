@@ -90,7 +90,7 @@ fn level_of(call: &HeldCall, record: &Rec) -> Option<f64> {
 
 impl<'p> Remembering<'p> {
     pub fn new(items: &'p [Item], ttl: Option<i64>) -> Remembering<'p> {
-        let duration = |item: &Item| match &item.value {
+        let duration = |item: &Item| match item.value.without_conversion() {
             Ex::Trailing(_, Over::Duration(ns), _) => Some(*ns),
             Ex::Held(call) => match call.over {
                 Over::Duration(ns) if !call.carries() => Some(ns),

@@ -54,6 +54,8 @@ struct Run {
     deadline: i128,
     /// The value of the step counter when the run was opened or forked.
     created: u64,
+    /// That of the run which it is a copy of, or its own.
+    opened: u64,
 }
 
 /// A reported match, kept for containment checks.
@@ -85,7 +87,7 @@ pub struct Matching<'p> {
     used: Vec<(Vec<V>, u64)>,
     /// The events that matched a leading `not`: key, alternative and time.
     absences: Vec<(Vec<V>, usize, i64)>,
-    /// The events that older runs have used to complete a leading AND.
+    /// The events after the first in the leading AND of a match.
     used_by_and: Vec<u64>,
     /// Nothing is known of the events after this time.
     pub known_until: i128,
@@ -123,13 +125,13 @@ impl<'p> Matching<'p> {
 
     fn is_alive(&self, run: &Run) -> bool {
         let Some(first) = run.captures.first().map(|first| first.event.number) else { return true };
-        let is_in_leading_and = run.place.element == 0 && self.is_and(run, 0);
-        !(self.is_consumed(&run.key, first) || is_in_leading_and && self.used_by_and.contains(&first))
+        !(self.is_consumed(&run.key, first) || self.is_and(run, 0) && self.used_by_and.contains(&first))
     }
 
     /// Applies the skip strategy: no later match may start with an event this one consumed. Only `length` elements of
     /// the last Kleene step count.
     fn consume(&mut self, run: &Run, length: Option<usize>) {
+        self.used_by_and.extend(&run.held);
         let elements = &self.sequence.alternatives[run.alternative];
         let is_kleene = |capture: &&Capture| Some(capture.element) == last_kleene(elements);
         let (kleene, others): (Vec<_>, Vec<_>) = run.captures.iter().partition(is_kleene);
@@ -199,6 +201,9 @@ impl<'p> Matching<'p> {
     }
 
     fn pass_absence(&mut self, run: Run, wait: Wait, time: i64) {
+        if (0..wait.element).any(|element| self.retried_until(run.alternative, element) == Some(wait.element)) {
+            self.runs.retain(|other| other.opened != run.opened);
+        }
         let mut run = run.without_iteration(wait.drops);
         let mut closed = std::mem::take(&mut run.place.closed);
         closed.retain(|(Loop::Step(at) | Loop::Group(at))| *at > wait.element);
@@ -241,8 +246,8 @@ impl<'p> Matching<'p> {
     fn event(&mut self, x: Arrived) {
         self.end_before(x.record.time.into());
         let key: Vec<V> = self.sequence.keys.iter().map(|name| x.record.field(name)).collect();
-        let in_leading_and = self.continue_runs(&x, &key);
-        self.open_runs(&x, &key, in_leading_and);
+        self.continue_runs(&x, &key);
+        self.open_runs(&x, &key);
         for (alternative, elements) in self.sequence.alternatives.iter().enumerate() {
             let run = self.new_run(alternative, &x, &key);
             if elements[..run.place.element].iter().any(|absence| self.accepts(&run, &absence.steps()[0], None, &x)) {
@@ -259,9 +264,8 @@ impl<'p> Matching<'p> {
         self.runs.retain(|run| oldest.binary_search(&run.created).is_err());
     }
 
-    /// Rule 2. True if x has completed a leading AND.
-    fn continue_runs(&mut self, x: &Arrived, key: &[V]) -> bool {
-        let mut in_leading_and = false;
+    /// Rule 2.
+    fn continue_runs(&mut self, x: &Arrived, key: &[V]) {
         let mut runs = std::mem::take(&mut self.runs);
         runs.sort_by_key(|run| run.created);
         for mut run in runs {
@@ -281,13 +285,8 @@ impl<'p> Matching<'p> {
             }
             let element = run.place.element;
             let has_begun = run.captures.last().is_some_and(|capture| capture.element == element);
-            in_leading_and |= if has_begun && self.is_and(&run, element) {
-                self.continue_and(run, x) && element == 0
-            } else {
-                self.continue_run(run, x)
-            };
+            if has_begun && self.is_and(&run, element) { self.continue_and(run, x) } else { self.continue_run(run, x) }
         }
-        in_leading_and
     }
 
     /// Returns the run under each of its assignments.
@@ -311,8 +310,8 @@ impl<'p> Matching<'p> {
         }
     }
 
-    /// Continues each assignment with each member that accepts x. Returns whether that completes the AND.
-    fn continue_and(&mut self, run: Run, x: &Arrived) -> bool {
+    /// Continues each assignment with each member that accepts x.
+    fn continue_and(&mut self, run: Run, x: &Arrived) {
         let candidate = self.scan(&run).candidates[0];
         let members = self.sequence.alternatives[run.alternative][candidate.element].steps().len();
         let filled = |run: &Run| run.captures.iter().filter(|capture| capture.element == candidate.element).count();
@@ -324,9 +323,8 @@ impl<'p> Matching<'p> {
             if let Some(&member) = accepting.first()
                 && filled(&assignment) + 1 == members
             {
-                self.used_by_and.extend(&run.held);
-                self.capture(Run { held: Vec::new(), ..assignment }, (candidate, member), x);
-                return true;
+                let held = run.held.iter().copied().chain((candidate.element == 0).then_some(x.number)).collect();
+                return self.capture(Run { held, ..assignment }, (candidate, member), x);
             }
             if accepting.is_empty() && candidate.mode != Mode::Strict {
                 next.push(assignment.clone());
@@ -342,7 +340,6 @@ impl<'p> Matching<'p> {
             run.held.extend((fills_more && candidate.element == 0).then_some(x.number));
             self.runs.push(run);
         }
-        false
     }
 
     /// Whether x matches a guard or a `.not`.
@@ -433,8 +430,8 @@ impl<'p> Matching<'p> {
         self.scan(run).untils.iter().any(ends)
     }
 
-    /// Tries the candidates. Returns whether a leading AND has captured x.
-    fn continue_run(&mut self, mut run: Run, x: &Arrived) -> bool {
+    /// Tries the candidates.
+    fn continue_run(&mut self, mut run: Run, x: &Arrived) {
         let mut taken = None;
         let mut chosen = None;
         let Scan { candidates, is_accepting, wait, .. } = self.scan(&run);
@@ -448,7 +445,11 @@ impl<'p> Matching<'p> {
                 continue;
             };
             taken = Some(candidate.element);
-            if forks {
+            if self.retried_until(run.alternative, candidate.element).is_some() {
+                self.step += 1;
+                self.capture(Run { created: self.step, ..run.clone() }, (candidate, member), x);
+                break;
+            } else if forks {
                 run.forked.extend((candidate.mode != Mode::Any).then_some(candidate.element));
                 self.step += 1;
                 let iteration = candidate.iteration.map(|of| Iteration { is_optional: false, ..of });
@@ -461,13 +462,12 @@ impl<'p> Matching<'p> {
                 chosen = Some((candidate, member));
             }
             if !self.is_alive(&run) {
-                return false;
+                return;
             }
             if candidate.is_greedy {
                 break;
             }
         }
-        let in_leading_and = chosen.is_some_and(|(candidate, _)| candidate.element == 0 && self.is_and(&run, 0));
         match chosen {
             Some(chosen) => self.capture(run, chosen, x),
             None => {
@@ -485,7 +485,25 @@ impl<'p> Matching<'p> {
                 }
             }
         }
-        in_leading_and
+    }
+
+    /// If a step tries its next event when a `.during` after it fails, returns the last of those absences.
+    fn retried_until(&self, alternative: usize, element: usize) -> Option<usize> {
+        let elements = &self.sequence.alternatives[alternative];
+        let is_absence = |at: &usize| matches!(elements[*at], Element::Absence(_));
+        let timed = (element + 1..elements.len())
+            .take_while(is_absence)
+            .filter(|at| elements[*at].steps()[0].clauses.during.is_some());
+        let last = timed.last()?;
+        let is_single = |step: &Step| {
+            (step.times.min(), step.times.max()) == (1, 1)
+                && step.clauses.follows.unwrap_or(self.sequence.mode) == Mode::Next
+        };
+        let retries = matches!(elements[element], Element::Event(_) | Element::Or(..))
+            && elements[element].steps().iter().all(is_single)
+            && !(0..element).all(|at| is_absence(&at))
+            && (element..=last).all(|at| self.sequence.group(alternative, at).is_none());
+        (retries && !self.uses_any() && !self.branches()).then_some(last)
     }
 
     fn captured(&self, run: &Run, candidate: Candidate, member: usize, x: &Arrived) -> Capture {
@@ -578,18 +596,19 @@ impl<'p> Matching<'p> {
             key: key.to_vec(),
             deadline: self.sequence.within.map_or(i128::MAX, |within| i128::from(x.record.time) + i128::from(within)),
             created: 0,
+            opened: 0,
         }
     }
 
     /// Rule 3.
-    fn open_runs(&mut self, x: &Arrived, key: &[V], in_leading_and: bool) {
+    fn open_runs(&mut self, x: &Arrived, key: &[V]) {
         for alternative in 0..self.sequence.alternatives.len() {
             let run = self.new_run(alternative, x, key);
             let mut candidates = self.scan(&run).candidates;
             candidates.sort_by_key(|candidate| candidate.element);
             for candidate in candidates {
                 if self.is_consumed(key, x.number)
-                    || in_leading_and && self.is_and(&run, candidate.element)
+                    || self.used_by_and.contains(&x.number) && self.is_and(&run, candidate.element)
                     || self.ends_loop(&run, &candidate, x)
                 {
                     continue;
@@ -598,7 +617,7 @@ impl<'p> Matching<'p> {
                 self.step += 1;
                 let iteration = candidate.iteration.map(|of| Iteration { is_optional: false, ..of });
                 self.capture(
-                    Run { created: self.step, ..run.clone() },
+                    Run { created: self.step, opened: self.step, ..run.clone() },
                     (Candidate { iteration, ..candidate }, member),
                     x,
                 );

@@ -3,6 +3,7 @@
 
 use super::bounds::covering;
 use super::key;
+use super::origin::Origin;
 use crate::definitions::program::Window;
 use crate::definitions::record::Rec;
 use crate::definitions::value::V;
@@ -32,6 +33,7 @@ pub struct Windowed {
     aggregated: bool,
     /// A time window over sessions closes only when the watermark is past its end.
     closes_after_end: bool,
+    origin: Origin,
     /// In order of arrival.
     kept: Vec<Kept>,
     /// How often windows have fired.
@@ -50,15 +52,16 @@ pub enum InsertOutcome {
 
 impl Windowed {
     /// Creates a window partitioned by the records' keys.
-    pub fn new(window: Window, lateness: i64, aggregated: bool, reads_sessions: bool) -> Windowed {
+    pub fn new(window: Window, lateness: i64, aggregated: bool, origin: Origin) -> Windowed {
         let kept = Vec::new();
         let fired = Vec::new();
-        let closes_after_end = reads_sessions && matches!(window, Window::Time { .. } | Window::Calendar(_));
+        let closes_after_end = origin.delays_windows() && matches!(window, Window::Time { .. } | Window::Calendar(_));
         Windowed {
             window,
             lateness: lateness.into(),
             aggregated,
             closes_after_end,
+            origin,
             kept,
             fired,
             w: super::BEFORE,
@@ -71,7 +74,7 @@ impl Windowed {
         let time = i128::from(record.time);
         let key = key::of(&record);
         let w = w - i128::from(self.closes_after_end);
-        let windows = covering(self.window, record.instant());
+        let windows = covering(self.window, if self.origin.is_derived() { record.time - 1 } else { record.instant() });
         let kept = Kept { record, key, w, closed: None, windows };
         match self.window {
             Window::Time { .. } | Window::Calendar(_) => {

@@ -66,7 +66,7 @@ impl ProgramGenerator<'_> {
             0 => Ex::If(Box::new(self.condition(of, depth - 1)), Box::new(left), Box::new(right)),
             1 => Ex::bin(Op::Coalesce, left, right),
             2 => Ex::Neg(Box::new(left)),
-            3 => Ex::bin(self.random.pick(&[Op::Div, Op::Rem]), left, right),
+            3 => Ex::bin(self.random.pick(&[Op::Div, Op::IntDiv, Op::Rem]), left, right),
             _ => Ex::bin(self.random.pick(&[Op::Add, Op::Sub, Op::Mul]), left, right),
         }
     }

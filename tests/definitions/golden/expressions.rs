@@ -49,6 +49,7 @@ fn operator(op: BinOp) -> Option<Op> {
         BinOp::Sub => Op::Sub,
         BinOp::Mul => Op::Mul,
         BinOp::Div => Op::Div,
+        BinOp::TruncDiv => Op::IntDiv,
         BinOp::Rem => Op::Rem,
         _ => return None,
     })

@@ -12,6 +12,7 @@ use crate::definitions::define;
 use crate::definitions::events::Event;
 use crate::definitions::program::{Op, Program, Source, Stream};
 use crate::definitions::record::Output;
+use crate::definitions::sums;
 use rarog_lang::input_end::InputEnd;
 use rarog_lang::parser::parse;
 use rarog_testkit::checkout;
@@ -57,7 +58,8 @@ fn check(folder: &Path) -> Option<Result<(), String>> {
         (None, None) => return None,
     };
     let flushes = read("options.txt").is_some_and(|options| options.contains("--end flush"));
-    let outcome = define::run(&program, &events, if flushes { InputEnd::Flush } else { InputEnd::Close })?;
+    let outcome =
+        define::run(&sums::typed(&program), &events, if flushes { InputEnd::Flush } else { InputEnd::Close })?;
     if outcome.depends_on_keys {
         return None;
     }

@@ -23,6 +23,11 @@ pub fn from_ast(tree: &ast::Program) -> Option<Program> {
     for item in &tree.items {
         match item {
             ast::Item::Event(event) if event.extends.is_none() => {
+                let is_duration =
+                    |field: &ast::FieldDecl| matches!(&field.ty.kind, TypeKind::Name(of) if &*of.name == "duration");
+                if event.fields.iter().any(is_duration) {
+                    return None;
+                }
                 let fields =
                     event.fields.iter().filter_map(|field| Some((field.name.name.to_string(), field_type(field)?)));
                 program.events.push((event.name.name.to_string(), fields.collect()));

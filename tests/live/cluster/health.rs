@@ -6,7 +6,6 @@ use super::commands::{rarog, wait_for_status};
 use rarog_testkit::Publisher;
 use rarog_testkit::cluster::{Cluster, wait_until};
 use rarog_testkit::postgres::Postgres;
-use rarog_testkit::rest::Rest;
 use serde_json::json;
 
 /// Deploys a group of one pipeline. `mqtt_1` is the cluster's broker.
@@ -103,21 +102,4 @@ fn connected_sink_without_progress_is_a_problem() {
     server.sql("INSERT INTO gate DEFAULT VALUES");
     wait_for_status(&cluster, 0, "all is well");
     assert_eq!(server.sql("SELECT n FROM t"), "1");
-}
-
-#[needs(Mosquitto)]
-#[test]
-fn null_bodies_are_warnings_that_name_the_field() {
-    let source = r#"stream S = E.from(mqtt_1, topic: "in").to(mqtt_1, topic: "out", body: f"{k} is at {celsius}")"#;
-    for count in [1, 2] {
-        let cluster = Cluster::start(&workers(count));
-        deploy(&cluster, "s", source, count);
-        publish(&cluster, [json!({"k": 1, "celsius": 4}), json!({"k": 1, "battery": 80})].map(|json| json.to_string()));
-        wait_for_status(&cluster, 0, "stream S: celsius is null, so the body for mqtt_1 is empty");
-        let is_counted = |line: &str| line.starts_with("rarog_null_bodies_total{") && line.ends_with(" 1");
-        wait_until("the metric", TIMEOUT, || {
-            let mut metrics = cluster.workers.iter().filter_map(|worker| Rest::at(worker.port).get("/metrics").ok());
-            metrics.any(|response| response.body.lines().any(is_counted)).then_some(())
-        });
-    }
 }

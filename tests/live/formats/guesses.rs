@@ -65,7 +65,10 @@ fn output_files_named_like_another_format_warn() {
             format!("connector f = file({connector})\nevent E: v: int\nstream S = E .to(f{parameters})"),
         );
         let (code, output) = command(&directory, &["check", &directory.path("p.vpl").to_string_lossy()]);
-        assert!(code == Some(0) && output.contains("W0610") == expected.is_some(), "{connector}{parameters}: {output}");
+        assert!(
+            code == Some(expected.is_some().into()) && output.contains("E0825") == expected.is_some(),
+            "{connector}{parameters}: {output}"
+        );
         assert!(output.contains(expected.unwrap_or_default()), "{connector}{parameters}: {output}");
     }
 }

@@ -12,7 +12,7 @@ fn counts(directory: &Directory, history: Range<u64>, from: &str) -> String {
     directory.write("old.jsonl", history.map(|v| format!("{}\n", record(0, v)["value"])).collect::<String>());
     format!(
         "connector old = file(path: {:?})
-stream S = E .from({from}, history: old) .partition_by(key: v / 1000000) .remember(n: count(over: 1d)) .emit(v, n)",
+stream S = E .from({from}, history: old) .partition_by(key: to_int(v / 1000000)) .remember(n: count(over: 1d)) .emit(v, n)",
         directory.path("old.jsonl")
     )
 }

@@ -123,7 +123,7 @@ fn backlog_is_processed_in_time_order() {
     user: int
 stream All = E.from(k, topic: "%in").watermark(out_of_order: 0s, idle: 1h).window(1s).aggregate(n: count(), total: sum(v)).emit(n, total)
 stream Threes = E.partition_by(user).window(3).aggregate(a: first(v), b: last(v)).emit(a, b)
-stream Pairs = E where v / 50 * 50 == v as a -> E where user == a.user as b .within(1s).emit(a: a.v, b: b.v)
+stream Pairs = E where to_int(v / 50) * 50 == v as a -> E where user == a.user as b .within(1s).emit(a: a.v, b: b.v)
 "#;
     let kafka = Kafka::new(&[("in", 3)]);
     let value = |v: u64| json!({"timestamp": T0 + v, "v": v, "user": v % 7, "padding": "x".repeat(200)});

@@ -9,13 +9,16 @@ const PROGRAMS: &str = include_str!("../../stored/0.5.0/programs.txt");
 /// The messages that follow the stored state, and their results. Each line has a topic and a payload.
 const MESSAGES: &str = include_str!("../../stored/0.5.0/programs/second.txt");
 const RESULTS: &str = include_str!("../../stored/0.5.0/programs/rest.txt");
+/// The results that today's defaults change.
+const CHANGES: &str = include_str!("../../stored/0.5.0/programs/rest.diff");
 /// The results in `old/` depend on defaults of 0.5.0, and those in `out/` do not.
 const TOPIC_PREFIXES: [&str; 2] = ["out/", "old/"];
 
 #[needs(Mosquitto)]
 #[test]
 fn cluster_resumes_programs_of_v0_5() {
-    resume("0.5.0/programs/cluster.tar.gz");
+    let status = resume("0.5.0/programs/cluster.tar.gz").status().to_string();
+    assert!(status.contains("w0530 runs a program that can no longer be deployed"), "{status}");
 }
 
 #[needs(Mosquitto)]
@@ -24,7 +27,7 @@ fn standalone_worker_resumes_programs_of_v0_5() {
     resume("0.5.0/programs/standalone.tar.gz");
 }
 
-fn resume(archive: &str) {
+fn resume(archive: &str) -> StoredServers {
     let mut servers = StoredServers::copy_of(archive).with_sessions();
     let uri = servers.broker.uri();
     let observers = TOPIC_PREFIXES.map(|prefix| Observer::subscribe(&uri, prefix, &format!("{prefix}#"), 1));
@@ -38,12 +41,15 @@ fn resume(archive: &str) {
     servers.wait_until_running(PROGRAMS.lines().filter(|line| line.starts_with("== ")).count());
 
     for (prefix, observer) in TOPIC_PREFIXES.iter().zip(&observers) {
-        let expected: Vec<&str> = RESULTS.lines().filter(|line| line.starts_with(*prefix)).collect();
+        let marked = |mark| CHANGES.lines().filter_map(move |line| line.strip_prefix(mark));
+        let kept = RESULTS.lines().filter(|line| !marked('-').any(|gone| gone == *line));
+        let expected = Vec::from_iter(kept.chain(marked('+')).filter(|line| line.starts_with(*prefix)));
         observer.wait_until(TIMEOUT, |seen| seen.len() >= expected.len());
         let differences = differences(&observer.seen(), &expected);
         assert!(differences.is_empty(), "missing (-) and surplus results: {differences:#?}\n{}", servers.logs());
     }
     servers.web.wait_until(TIMEOUT, |requests| requests.iter().any(|request| request.body.contains("total 36")));
+    servers
 }
 
 fn topic_and_payload(line: &str) -> (&str, &str) {

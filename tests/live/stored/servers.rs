@@ -96,6 +96,13 @@ impl StoredServers {
         self.try_rarog(words).unwrap_or_else(|output| panic!("{words:?}: {output}\n{}", self.logs()))
     }
 
+    /// Returns the status, whether or not it has problems.
+    pub fn status(&self) -> Value {
+        let mut process = Process::rarog(&self.directory, "status", &["status", "--json", &self.target]);
+        process.wait(TIMEOUT);
+        serde_json::from_str(&process.stdout()).unwrap_or_else(|error| panic!("{error}: {}", process.stderr()))
+    }
+
     /// Repeats a command until it succeeds and prints JSON for which `is_done` holds.
     pub fn wait_for_json(&self, words: &[&str], is_done: impl Fn(&Value) -> bool) -> Value {
         let words = [words, &["--json"]].concat();

@@ -30,7 +30,7 @@ pub enum Check {
     ClockJump,
     Undeliverable,
     Copies,
-    NullBody,
+    RefusedProgram,
     SplitKeys,
     Zones,
     WallClock,

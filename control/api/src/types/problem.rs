@@ -1,6 +1,6 @@
 //! The descriptions and remedies of problems and warnings.
 
-use crate::types::{Check, Moment, ReportedWarning};
+use crate::types::{Check, DiagnosticView, Moment, ReportedWarning};
 use rarog_model::ids::Uuid;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -170,16 +170,22 @@ impl Problem {
                 "has keys in several partitions or topic filters, so their events may be out of order",
                 "the workers' logs name some; send each key to one partition, or remove partitioned_by:".to_owned(),
             ),
-            Check::NullBody => (
-                "has sent empty or incomplete messages",
-                "give the field a default with ??, or write ?? null if null is meant; an .alarm skips such records with \
-                 record: \"decisive\""
-                    .to_owned(),
-            ),
             Check::History => ("is reading its history", "live input is processed afterwards".to_owned()),
             _ => ("is impaired", format!("check that server; `rarog graph {name} --live` shows whether outputs flow")),
         };
         Problem::new(*check, format!("pipeline {name} {what}"), &format!(": {detail}"), to_do)
+    }
+
+    /// `error` is the first one of a program that an earlier release has accepted.
+    pub fn refused_program(pipeline: &str, error: &DiagnosticView) -> Problem {
+        let what = format!("pipeline {pipeline} runs a program that can no longer be deployed");
+        let detail = format!(": {} in line {}: {}", error.code, error.line, error.message);
+        Problem::new(
+            Check::RefusedProgram,
+            what,
+            &detail,
+            "repair it as `rarog check` says, and deploy it; that keeps its state".to_owned(),
+        )
     }
 
     pub fn fallback(pipeline: &str, note: &str) -> Problem {

@@ -38,8 +38,13 @@ pub(super) async fn start(
     let now = compared(&source, &*admit(&rest, &after, &name, &source)?);
     let group = state.group_named(&group_name).map(|(_, group)| group);
     let deployed = group.and_then(|group| group.spec.pipeline(&name));
-    let before =
-        deployed.map(|old| Ok::<_, ApiError>(compared(&old.source, &*admit(&rest, &state, &name, &old.source)?)));
+    let before = deployed.map(|old| {
+        let program = rest
+            .compiler
+            .compile(&old.source, &state.connectors)
+            .or_else(|_| admit(&rest, &state, &name, &old.source))?;
+        Ok::<_, ApiError>(compared(&old.source, &program))
+    });
     let pair = ProgramPair { before: before.transpose()?, now, period };
     let worker = worker(&state, group, &name).ok_or_else(|| {
         ApiError::routing("no worker can run the comparison: none is ready that has this version of rarog")

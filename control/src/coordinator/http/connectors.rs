@@ -179,7 +179,7 @@ fn check_users(
     for group in state.groups.values().filter(|group| Some(&*group.spec.name) != replaced) {
         let uses = |name| group.facts.get(name).is_some_and(|facts| facts.connectors.contains(&spec.name));
         for pipeline in group.spec.pipelines.iter().filter(|pipeline| uses(&pipeline.name)) {
-            let admit = |connectors| compiler.admit(&pipeline.source, connectors);
+            let admit = |connectors| compiler.readmit(&pipeline.source, connectors);
             let reason = match (admit(&state.connectors), admit(&changed)) {
                 (Ok(_), Err(problems)) => {
                     Some(problems.into_iter().find(|of| of.is_error()).map(|of| of.message).unwrap_or_default())

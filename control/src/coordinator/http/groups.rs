@@ -8,10 +8,12 @@
 
 use super::audit::AuditDetail;
 use super::losses::ClusterEdit;
+use super::reported_problems::refused_programs;
 use super::restore_times::RestoreTimes;
 use super::views::{group_view, is_settled, with_reports, without_secrets};
 use super::{RestContext, RestState, connectors, json_response, ok, settings, staleness, warnings};
 use crate::compile::AWAITS_MERGE;
+use crate::compile::ProgramCompiler;
 use crate::coordinator::limits::{DEPLOY_TIMEOUT, GROUPS, WRITE_TIMEOUT, check_group};
 use crate::raft::SubmitError;
 use axum::Extension;
@@ -59,7 +61,8 @@ pub(super) async fn list(
     let health = rest.monitor.health();
     let times = RestoreTimes::of(&health);
     let view = |(id, group): (&Uuid, &Arc<PipelineGroup>)| {
-        let view = with_reports(group_view(*id, group, &state, now_ms), group, &health, &times, &state, now_ms);
+        let mut view = with_reports(group_view(*id, group, &state, now_ms), group, &health, &times, &state, now_ms);
+        view.findings.warnings.extend(refused_programs(group, &state, &rest.compiler));
         if has_secrets { view } else { without_secrets(view) }
     };
     let (pipeline_groups, pagination) = page.of(groups.into_iter(), view)?;
@@ -76,7 +79,8 @@ pub(super) async fn show(
     let (id, group) = find(&state, &id)?;
     let view = group_view(id, group, &state, rest.clock.now_ms());
     let health = rest.monitor.health();
-    let view = with_reports(view, group, &health, &RestoreTimes::of(&health), &state, rest.clock.now_ms());
+    let mut view = with_reports(view, group, &health, &RestoreTimes::of(&health), &state, rest.clock.now_ms());
+    view.findings.warnings.extend(refused_programs(group, &state, &rest.compiler));
     Ok(ok(if rest.keys.may_see_secrets(&headers) { view } else { without_secrets(view) }))
 }
 
@@ -315,8 +319,12 @@ async fn compile(
 ) -> Result<BTreeMap<Arc<str>, ProgramFacts>, ApiError> {
     let mut facts = BTreeMap::new();
     let mut wrong: Vec<(String, DiagnosticView)> = Vec::new();
+    let deployed = state.group_named(&spec.name).map(|(_, group)| &group.spec);
     for pipeline in &spec.pipelines {
-        match rest.compiler.admit(&pipeline.source, &state.connectors) {
+        let is_deployed =
+            deployed.and_then(|of| of.pipeline(&pipeline.name)).is_some_and(|of| of.source == pipeline.source);
+        let admit = if is_deployed { ProgramCompiler::readmit } else { ProgramCompiler::admit };
+        match admit(&rest.compiler, &pipeline.source, &state.connectors) {
             Ok(program) => {
                 let connectors = program.connectors.keys().cloned().collect();
                 facts.insert(pipeline.name.clone(), ProgramFacts { stateful: program.stateful, connectors });

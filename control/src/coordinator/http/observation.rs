@@ -56,6 +56,7 @@ impl OverviewSource for RestContext {
             let findings = reported_problems::storage_findings(group, &state, &health, self.clock.now_ms());
             problems.extend(findings.problems);
             warnings.extend(findings.warnings);
+            warnings.extend(reported_problems::refused_programs(group, &state, &self.compiler));
         }
         Observation {
             kind: ServerKind::Coordinator,

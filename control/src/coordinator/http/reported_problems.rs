@@ -4,12 +4,14 @@
 //! Such a pipeline keeps the status `running`: its results are right, and rescaling or migrating it requires that status.
 
 use super::views::{label, newest};
+use crate::compile::ProgramCompiler;
 use crate::coordinator::liveness_report::ClusterHealth;
 use rarog_api::state_changes::HeldResults;
 use rarog_api::types::{Check, Findings, PipelineSpread, PlacementView, Problem};
 use rarog_api::wire::PipelineMetrics;
 use rarog_copies::{COPIES, FALLBACK_NOTE};
 use rarog_model::ids::{PipelineKey, WorkerId};
+use rarog_model::spec::PipelineSpec;
 use rarog_model::state::{ClusterState, PipelineGroup, PipelineState, WorkerStatus};
 use std::collections::BTreeSet;
 
@@ -92,6 +94,19 @@ fn letter_warnings(group: &PipelineGroup, health: &ClusterHealth) -> Vec<Problem
         }
     }
     warnings
+}
+
+/// Returns a warning for each program of a group that only an earlier release would have deployed.
+pub(super) fn refused_programs(
+    group: &PipelineGroup,
+    state: &ClusterState,
+    compiler: &ProgramCompiler,
+) -> Vec<Problem> {
+    let refused = |pipeline: &PipelineSpec| {
+        let program = compiler.compile(&pipeline.source, &state.connectors).ok()?;
+        Some(Problem::refused_program(&format!("{}/{}", group.spec.name, pipeline.name), program.refusal()?))
+    };
+    group.spec.pipelines.iter().filter_map(refused).collect()
 }
 
 /// Checks what workers store for a group: its checkpoints and dead letters.

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 /// Checkpoints store the discriminant.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[repr(u8)]
 pub enum Origin {
     /// Its chunk decides for a direct result, and its time for a fired one.

@@ -41,6 +41,11 @@ pub trait RecordText: std::fmt::Debug + Send + Sync {
 
     /// Returns the approximate memory usage in bytes.
     fn size(&self) -> usize;
+
+    /// Returns whether its nulls are empty cells, which stand for fields that a record lacks.
+    fn is_tabular(&self) -> bool {
+        false
+    }
 }
 
 #[derive(Debug)]
@@ -130,6 +135,17 @@ impl Whole {
 
     pub fn is_empty(&self) -> bool {
         self.len() == 0
+    }
+
+    /// Returns whether the record of a row has a field with the value null. Quick for one that has no nulls.
+    pub fn has_null(&self, row: usize, field: &str) -> bool {
+        let span = |rows: &[RawRow]| rows[row].start as usize..(rows[row].start + rows[row].len) as usize;
+        let may_have = match self {
+            Whole::Raw { text, rows, .. } => text[span(rows)].contains("null"),
+            Whole::Typed { records, rows, .. } => !records.is_tabular() && records.json(span(rows)).contains("null"),
+            Whole::Values(_) => true,
+        };
+        may_have && matches!(self.get(row), Value::Map(record) if record.get(field) == Some(&Value::Null))
     }
 
     /// Returns whether the record of a row is present. A chunk from another process has only those that may be late.

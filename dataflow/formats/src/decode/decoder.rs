@@ -595,6 +595,18 @@ impl Decoder {
         self.tables.input(event).is_some_and(|input| self.tables.inputs[input as usize].declares_data)
     }
 
+    /// Fails if a CSV text has no column for a key or for the event time. `reading` is as for [`Decoder::missing_columns`].
+    pub fn require_columns(&self, reading: Option<&TopicReading>, syntax: &TextSyntax) -> Result<(), String> {
+        let form = reading.unwrap_or(&self.all_lines).0.first();
+        let (TextSyntax::Csv(layout), Some(form)) = (syntax, form) else { return Ok(()) };
+        let Some(Some(input)) = form.untyped.input else { return Ok(()) };
+        CsvLayout::clone(layout).fitted(&self.tables).require(
+            &self.tables.inputs[input as usize],
+            form,
+            reading.is_some(),
+        )
+    }
+
     /// Describes the fields that the plan reads but the text has no columns for. `reading` is `None` for a file that
     /// replaces all sources.
     pub fn missing_columns(&self, reading: Option<&TopicReading>, syntax: &TextSyntax) -> Option<String> {

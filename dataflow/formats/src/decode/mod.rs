@@ -58,6 +58,7 @@ mod transcode;
 mod translation;
 mod typed;
 mod unread;
+mod vital_fields;
 
 pub use chunk::{DeadRecord, DecodedChunk, RecordRemark};
 pub use columnar::{ColumnBatch, ColumnRequest};

@@ -20,6 +20,7 @@ use rarog_columns::batch::Chunk;
 use rarog_columns::batch::whole::{IN_DATA, RawRow, RecordText, Whole};
 use rarog_columns::batch::{EventTypes, Rows, UntimedRecords, phase};
 use rarog_columns::column::builder::{Action, ColumnBuilder, fits, fits_plainly, push, time_of};
+use rarog_columns::column::{Column, Prim};
 use rarog_columns::json::marked::unmarked;
 use rarog_columns::json::texts::ChunkTexts;
 use rarog_columns::json::token::JsonToken;
@@ -324,7 +325,7 @@ impl<'t> RowBuilder<'t> {
             columns[column as usize].push_null();
         }
         if table.read {
-            self.finish_row(record, input, time.unwrap_or_default(), table.whole);
+            self.finish_row(record, input, time.unwrap_or_default(), table.has_spans);
         }
         match time {
             Some(time) => self.pass_time(record, time),
@@ -362,7 +363,7 @@ impl<'t> RowBuilder<'t> {
             let taken = &mut self.taken[input as usize];
             taken.pos.extend((0..times.len() as u64).map(|index| index << phase::BITS | phase::DIRECT));
             taken.time.extend_from_slice(times);
-            taken.whole.extend(spans().take(if table.whole { times.len() } else { 0 }));
+            taken.whole.extend(spans().take(if table.has_spans { times.len() } else { 0 }));
         }
         self.places.extend(spans().take(if self.tables.places { times.len() } else { 0 }));
         self.times.extend_from_slice(times);
@@ -535,7 +536,7 @@ impl<'t> RowBuilder<'t> {
         }
         taken.pos.push((self.times.len() as u64) << phase::BITS | phase::DIRECT);
         taken.time.push(time.unwrap_or_default());
-        if table.whole {
+        if table.has_spans {
             let row = match record.recipe.object.filter(|_| !record.recipe.with_outer) {
                 Some(object) => {
                     let (start, len) = record.tokens[object as usize].span();
@@ -630,7 +631,8 @@ impl<'t> RowBuilder<'t> {
 
     /// Counts the numbers that have lost digits, and warns of the first one in a run.
     fn count_rounded(&mut self, typed: Option<&dyn RecordText>) -> u64 {
-        for (taken, declared) in self.taken.iter().zip(self.tables.declared.iter()) {
+        let inputs = self.taken.iter().zip(self.tables.declared.iter()).zip(&self.tables.inputs);
+        for ((taken, declared), _) in inputs.filter(|(_, table)| table.whole) {
             for row in &taken.whole {
                 let span = row.start as usize..(row.start + row.len) as usize;
                 let text = self.texts.text;
@@ -714,7 +716,10 @@ fn push_envelope_property(
         MessageProperty::Partition => envelope.place().map(|(partition, _)| Value::Int(partition.into())),
         MessageProperty::Offset => envelope.place().map(|(_, offset)| Value::Int(offset.cast_signed())),
         MessageProperty::BrokerTime => envelope.time().map(Value::Time),
-        MessageProperty::Topic | MessageProperty::Retained | MessageProperty::Subscribed(_) => None,
+        MessageProperty::Topic
+        | MessageProperty::Retained
+        | MessageProperty::Subscribed(_)
+        | MessageProperty::SentNull(_) => None,
     });
     match value {
         Some(Value::Str(text)) => _ = column.push_span(texts.add(&text)),
@@ -759,7 +764,7 @@ impl InputRows {
         }
         self.pos.reserve(rows);
         self.time.reserve(rows);
-        if table.whole {
+        if table.has_spans {
             self.whole.reserve(rows);
         }
         self.columns = table.columns.iter().map(|ty| ColumnBuilder::new(ty, rows)).collect();
@@ -792,8 +797,7 @@ impl InputRows {
         if self.pos.is_empty() {
             return None;
         }
-        let whole =
-            table.whole.then(|| with_repeated_hours(whole(self.whole).into_raw(), table, &self.repeated, &self.time));
+        let records = whole(self.whole);
         let mut columns: Vec<_> = self
             .columns
             .into_iter()
@@ -806,6 +810,12 @@ impl InputRows {
             }
         }
         columns.truncate(table.layout_columns);
+        for (column, name) in &table.sent_nulls {
+            let values = table.fields.iter().find(|field| field.name == *name).and_then(|field| field.column);
+            let values = values.map(|values| &columns[values as usize]);
+            columns[*column as usize] = sent_nulls(name, values, &records, self.pos.len());
+        }
+        let whole = table.whole.then(|| with_repeated_hours(records.into_raw(), table, &self.repeated, &self.time));
         Some(Rows {
             pos: Arc::new(self.pos),
             time: Arc::new(self.time),
@@ -817,4 +827,11 @@ impl InputRows {
             tags: None,
         })
     }
+}
+
+/// Returns for each record whether it has a field with the value null.
+fn sent_nulls(name: &str, values: Option<&Column>, records: &Whole, rows: usize) -> Column {
+    let is_sent =
+        |row: usize| values.is_none_or(|values| values.get(row) == Value::Null) && records.has_null(row, name);
+    Column::Bool(Prim { values: Arc::new((0..rows).map(is_sent).collect()), valid: None })
 }

@@ -110,6 +110,14 @@ pub(super) struct InputTable {
     pub unwraps_connect: bool,
     /// The columns that hold message metadata.
     pub properties: Vec<(u32, MessageProperty)>,
+    /// The columns of [`MessageProperty::SentNull`], with their fields.
+    pub sent_nulls: Vec<(u32, Arc<str>)>,
+    /// Whether the span of each record is kept while a chunk is decoded.
+    pub has_spans: bool,
+    /// The fields that are keys.
+    pub keys: Vec<Arc<str>>,
+    /// See [`Plan::measures_event_time`].
+    pub measures_time: bool,
     /// Member accesses that could be meant as dotted field names.
     pub dotted: Vec<DottedName>,
     /// Undeclared columns that are used as keys.
@@ -262,6 +270,7 @@ impl InputTables {
         for input in &mut self.inputs {
             input.read = false;
             input.whole = false;
+            input.has_spans = false;
         }
     }
 
@@ -275,7 +284,7 @@ impl InputTables {
     pub fn rest_of(&self, input: Option<u32>) -> RestOfRecord {
         match input.map(|input| (input, &self.inputs[input as usize])).filter(|(_, table)| table.read) {
             None => RestOfRecord::Unread,
-            Some((input, table)) if table.is_plain() => RestOfRecord::Row { input, whole: table.whole },
+            Some((input, table)) if table.is_plain() => RestOfRecord::Row { input, whole: table.has_spans },
             Some(_) => RestOfRecord::Steps,
         }
     }
@@ -399,6 +408,14 @@ fn input_table(plan: &Plan, id: InputId, input: &Input, read: bool, keys: &mut K
     });
     let dotted = dotted.collect();
     let key_columns = key_columns(plan, input.layout).into_iter();
+    let keys =
+        key_columns.clone().filter(|column| !is_property(*column)).map(|column| columns[column as usize].name.clone());
+    let keys = keys.collect();
+    let mut properties = input.properties.clone();
+    let sent_nulls = properties.extract_if(.., |(_, of)| matches!(of, MessageProperty::SentNull(_)));
+    let sent_nulls = Vec::from_iter(sent_nulls.filter_map(|(column, of)| {
+        if let MessageProperty::SentNull(field) = of { Some((column, field)) } else { None }
+    }));
     let key_columns = key_columns.filter(|column| type_of(&columns[*column as usize].name).is_none()).collect();
     let slots = add_nested(plan, id, &mut fields, &mut types);
     InputTable {
@@ -422,7 +439,11 @@ fn input_table(plan: &Plan, id: InputId, input: &Input, read: bool, keys: &mut K
         warned: TimeWarnings::default(),
         fields,
         columns: types,
-        properties: input.properties.clone(),
+        properties,
+        has_spans: read && (input.whole || !sent_nulls.is_empty()),
+        sent_nulls,
+        keys,
+        measures_time: plan.measures_event_time(id),
         declared_keys,
         dotted,
         key_columns,

@@ -155,7 +155,7 @@ impl RecordTemplate {
         if recipe.object.is_none() && path.nodes.iter().any(|(element, _)| *element == PathElement::Open) {
             return None;
         }
-        let whole = recipe.input.is_some_and(|input| tables.inputs[input as usize].whole);
+        let whole = recipe.input.is_some_and(|input| tables.inputs[input as usize].has_spans);
         if path.nodes.len() > STEPS_LIMIT || (whole && recipe.object.is_some()) {
             return None;
         }

@@ -176,12 +176,13 @@ pub(super) fn values<'v>(out: &mut Vec<u8>, values: impl Iterator<Item = &'v Val
     }
 }
 
-/// Like [`values`], but every string is quoted and otherwise unchanged.
-pub(super) fn verbatim_values<'v>(out: &mut Vec<u8>, row: impl Iterator<Item = &'v Value>) {
+/// Like [`values`], but formulas are not escaped. A string is quoted if that is necessary, or with `quotes_all`.
+pub(super) fn verbatim_values<'v>(out: &mut Vec<u8>, row: impl Iterator<Item = &'v Value>, quotes_all: bool) {
     for (index, value) in row.enumerate() {
         separate(out, index);
         match value {
-            Value::Str(text) => quoted(out, "", text),
+            Value::Str(text) if quotes_all || needs_quotes(text) => quoted(out, "", text),
+            Value::Str(text) => out.extend_from_slice(text.as_bytes()),
             _ => values(out, std::iter::once(value)),
         }
     }
@@ -217,12 +218,16 @@ fn text(out: &mut Vec<u8>, text: &str) {
     // Negative numbers need no escaping, but a spreadsheet would drop a leading plus.
     let is_negative = text.starts_with('-') && is_number(text);
     let apostrophe = if is_formula && !is_negative { "'" } else { "" };
-    if !text.contains([',', '"', '\n', '\r', ';', '\t']) && text.trim().len() == text.len() {
+    if !needs_quotes(text) {
         out.extend_from_slice(apostrophe.as_bytes());
         out.extend_from_slice(text.as_bytes());
         return;
     }
     quoted(out, apostrophe, text);
+}
+
+fn needs_quotes(text: &str) -> bool {
+    text.contains([',', '"', '\n', '\r', ';', '\t']) || text.trim().len() < text.len()
 }
 
 fn quoted(out: &mut Vec<u8>, prefix: &str, text: &str) {

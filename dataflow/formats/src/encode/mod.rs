@@ -9,6 +9,7 @@ pub mod csv;
 mod payload;
 mod prometheus;
 mod raw;
+mod required;
 mod result;
 
 pub use alert::AlertText;

@@ -1,6 +1,7 @@
 //! Serializes records as the payloads that `body:` and `format:` specify.
 
 use super::csv::{self, CsvEncoder, CsvTable};
+use super::required::SentRecords;
 use super::{Encoder, prometheus};
 use crate::codec::{self, EncodeError, OutputValue};
 use jiff::tz::TimeZone;
@@ -15,6 +16,8 @@ use std::sync::Arc;
 const JSON: &str = "application/json";
 const TEXT: &str = "text/plain; charset=utf-8";
 const CSV: &str = "text/csv; charset=utf-8";
+const EMPTIED: &str = "a null has emptied the body, or a text in it; write the text as a template, f\"…\", give the \
+                       field a default with ??, or write ?? null if an empty message is meant";
 
 #[derive(Debug)]
 pub struct EncodedPayload {
@@ -38,6 +41,8 @@ pub struct PayloadEncoder {
     record: Encoder,
     /// Evaluated by one thread at a time.
     body: Option<Mutex<Kernel>>,
+    /// See [`SentRecords::required`].
+    required: Option<Mutex<Kernel>>,
     format: Option<PayloadFormat>,
     /// The columns of a CSV file.
     table: Option<CsvEncoder>,
@@ -51,7 +56,7 @@ impl PayloadEncoder {
     /// `node` is any node whose records the payload is made of.
     pub fn new(plan: &Plan, node: NodeId, payload: &Payload) -> PayloadEncoder {
         let layout = &plan.layouts[plan.nodes[node as usize].layout as usize];
-        let compile = |body| Mutex::new(Kernel::compile(body, layout, plan.functions.clone().into()));
+        let compile = |body: &Expr| Mutex::new(Kernel::compile(body, layout, plan.functions.clone().into()));
         let is_csv_file = matches!(payload.format, Some(PayloadFormat::Csv { file: Some(_) }));
         let table = (is_csv_file && payload.body.is_none()).then(|| CsvTable::new(layouts_in_file(plan, payload)));
         let mut header = Vec::new();
@@ -64,7 +69,10 @@ impl PayloadEncoder {
             }
             _ => {}
         }
+        let text = if payload.format == Some(PayloadFormat::Text) { text_column(layout) } else { None };
+        let required = payload.body.as_ref().or(text.as_ref()).map(|body| SentRecords { plan, node }.required(body));
         PayloadEncoder {
+            required: required.filter(|required| !matches!(required, Expr::Const(_))).as_ref().map(compile),
             record: Encoder::new(layout),
             body: payload.body.as_ref().map(compile),
             format: payload.format.clone(),
@@ -82,6 +90,19 @@ impl PayloadEncoder {
 
     /// Returns the payload of each row.
     pub fn payloads(&self, rows: &Rows) -> Vec<Result<EncodedPayload, EncodeError>> {
+        let mut payloads = self.unchecked_payloads(rows);
+        if let Some(required) = &self.required {
+            let values = required.lock().eval(rows);
+            for (row, payload) in payloads.iter_mut().enumerate() {
+                if payload.is_ok() && values.get(row) == Value::Null {
+                    *payload = Err(EncodeError(EMPTIED.into()));
+                }
+            }
+        }
+        payloads
+    }
+
+    fn unchecked_payloads(&self, rows: &Rows) -> Vec<Result<EncodedPayload, EncodeError>> {
         let Some(body) = &self.body else { return (0..rows.len()).map(|row| self.of_record(rows, row)).collect() };
         let mut body = body.lock();
         let bodies = body.eval(rows);
@@ -95,10 +116,11 @@ impl PayloadEncoder {
     }
 
     fn csv_row<'v>(&self, out: &mut Vec<u8>, values: impl Iterator<Item = &'v Value>) {
-        if self.format == Some(PayloadFormat::CsvRow) {
-            csv::verbatim_values(out, values)
-        } else {
+        // Only a file is opened in a spreadsheet.
+        if matches!(self.format, Some(PayloadFormat::Csv { file: Some(_) })) {
             csv::values(out, values)
+        } else {
+            csv::verbatim_values(out, values, self.format == Some(PayloadFormat::CsvRow))
         }
     }
 
@@ -182,6 +204,14 @@ impl PayloadEncoder {
         }
         Ok(EncodedPayload { bytes, content_type, is_batchable, is_null: self.body.is_some() && *value == Value::Null })
     }
+}
+
+/// Returns the field that `format: "text"` sends, if it is known.
+fn text_column(layout: &Layout) -> Option<Expr> {
+    let columns = (0..).zip(&layout.columns).filter(|(_, column)| !column.hidden && &*column.name != "_revision");
+    let is_only = columns.clone().count() == 1;
+    let text = columns.clone().find(|(_, column)| !layout.open && (is_only || &*column.name == "value"));
+    text.map(|(index, _)| Expr::Column(index))
 }
 
 /// The layouts of all records that go to the same CSV file.

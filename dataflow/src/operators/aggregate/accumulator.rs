@@ -23,7 +23,7 @@ use std::ops::Range;
 /// Order of a record inside a window: event time (0 where only arrival counts), then arrival.
 pub type Rank = (i64, u64, u64);
 
-/// The minimum or maximum of each kind: number, string, timestamp and duration.
+/// The minimum or maximum of each kind: number, string, timestamp, and duration or bool.
 pub type Best = [Option<Value>; 4];
 
 /// States of one call for all groups, by slot.
@@ -617,7 +617,7 @@ pub fn extreme_class(value: &Value) -> Option<u8> {
         Value::Int(_) | Value::Float(_) => Some(0),
         Value::Str(_) => Some(1),
         Value::Time(_) => Some(2),
-        Value::Duration(_) => Some(3),
+        Value::Duration(_) | Value::Bool(_) => Some(3),
         _ => None,
     }
 }

@@ -2,8 +2,8 @@
 
 use crate::column::Column;
 use crate::interface::OperatorContext;
-use crate::operators::definitions::definitions;
 use rarog_plan::describe::{ExprNames, input_layout};
+use rarog_plan::plan::definitions;
 use rarog_plan::plan::{AccumulatorKind, AggregateCall, BinOp, Expr, NodeId, Op};
 use rarog_plan::value::Value;
 use std::sync::atomic::Ordering::Relaxed;
@@ -41,9 +41,6 @@ fn skipped_type(kind: AccumulatorKind, value: &Value) -> Option<&'static str> {
 
 /// Counts the skipped values, and warns of the first one in a run.
 pub fn report(kind: AccumulatorKind, column: &Column, context: &OperatorContext) {
-    if kind.holds_values() {
-        warn_of_held_null(kind, column, context);
-    }
     let mut skipped = of(kind, column);
     let Some(first) = skipped.next() else { return };
     let shared = &context.shared;
@@ -51,26 +48,11 @@ pub fn report(kind: AccumulatorKind, column: &Column, context: &OperatorContext)
         let stream = context.stream();
         let reason = match kind {
             AccumulatorKind::TimedFlags => "time_in takes a condition; compare the value, as in time_in(x > 0)",
-            _ => "it takes only numbers; declare the field as float, or convert it with to_float(…)",
+            _ => "it takes only numbers; declare the type of the field, or convert it with to_float(…)",
         };
         let warning =
             format!("an aggregate of {stream} has skipped {first}, because {reason}. Further values are counted");
         shared.host.log("warn", warning);
-    }
-}
-
-/// Warns once that a value holds over a null, unless the call has `gaps:`.
-fn warn_of_held_null(kind: AccumulatorKind, column: &Column, context: &OperatorContext) {
-    let Column::Any(arguments) = column else { return };
-    let is_held = |argument: &Value| matches!(argument, Value::Array(parts) if matches!(parts[..], [_, Value::Null]));
-    if arguments.iter().any(is_held) && !context.shared.env.warned.held_null.swap(true, Relaxed) {
-        let stream = context.stream();
-        let function = if kind == AccumulatorKind::TimedFlags { "time_in" } else { "integral or time_avg" };
-        let warning = format!(
-            "{function} in {stream} has got a null, during which the previous value holds; \
-             write gaps: true to leave that time out, or gaps: false to keep it"
-        );
-        context.shared.host.log("warn", warning);
     }
 }
 

@@ -4,6 +4,7 @@
 //! With `out_of_order`, a `reorder` operator precedes this one. The backlog of a key with its own clock is evaluated at its
 //! own times. Invariant: the times of a key's results decrease only when its clock is set back.
 
+mod checks;
 pub(crate) mod commands;
 mod results;
 mod sampler;
@@ -26,13 +27,14 @@ use crate::state::key::{KeyColumns, KeySet, KeyTable, SavedKey};
 use crate::state::snapshot::{self, SnapshotError, SnapshotReader, SnapshotWriter};
 use crate::state::spill::KeyFacts;
 use crate::state::time::{FOREVER, NEVER, StepBack};
+use checks::{Checker, KeyChecks, SavedChecks};
 use commands::{CommandReader, CommandRows, KeyCommand};
 use rarog_columns::key_hash::hash_values;
 use rarog_plan::plan::{Alarm, Op};
 use rarog_plan::value::Value;
 use sampler::SignalSampler;
 use serde::{Deserialize, Serialize};
-use state::{AlarmTimes, KeyAlarm};
+use state::{AlarmTimer, AlarmTimes, KeyAlarm};
 use std::cmp::Reverse;
 use std::collections::{BinaryHeap, VecDeque};
 use std::sync::Arc;
@@ -53,7 +55,11 @@ struct AlarmSlot {
     /// The earliest time of the next result, and the number of results with that time.
     emitted: (i64, u32),
     /// Whether it has a record, and `when:` was not null for that.
+    #[serde(skip)]
     is_decided: bool,
+    /// Stored after the rest, together with `is_decided`.
+    #[serde(skip)]
+    checks: Option<Box<KeyChecks>>,
     /// The row of the current batch that replaces `latest`.
     #[serde(skip)]
     row: Option<u32>,
@@ -78,6 +84,7 @@ impl Default for AlarmSlot {
             emitted: (NEVER, 0),
             row: None,
             is_decided: false,
+            checks: None,
             queued: not_queued(),
             is_listed: false,
         }
@@ -89,10 +96,18 @@ impl AlarmSlot {
         self.alarm.is_empty() && self.waiting.is_empty()
     }
 
+    /// Returns the next timer and its time.
+    #[inline]
+    fn timer(&self, times: &AlarmTimes) -> Option<(i64, AlarmTimer)> {
+        let timer = self.alarm.timer(times);
+        let Some(check) = self.checks.as_ref().and_then(|checks| checks.next(&times.gaps)) else { return timer };
+        timer.into_iter().chain([(check.max(self.alarm.now), AlarmTimer::Check)]).min()
+    }
+
     /// Returns the watermark at which its next timer or command is due.
     #[inline]
     fn due(&self, times: &AlarmTimes) -> i64 {
-        let timer = self.alarm.timer(times).map_or(FOREVER, |(time, _)| time.saturating_add(1));
+        let timer = self.timer(times).map_or(FOREVER, |(time, _)| time.saturating_add(1));
         self.waiting.front().map_or(timer, |command| command.time.min(timer))
     }
 }
@@ -107,7 +122,7 @@ struct AlarmKeys {
     has_warned: bool,
 }
 
-heap_size!(AlarmSlot { alarm, latest, waiting });
+heap_size!(AlarmSlot { alarm, latest, waiting, checks });
 heap_size!(AlarmKeys { table, slots, timers });
 
 impl AlarmKeys {
@@ -154,6 +169,7 @@ pub struct Alarms {
     when: Option<Kernel>,
     clear: Option<Kernel>,
     commands: Option<CommandReader>,
+    checker: Option<Checker>,
     /// Created by the first batch of a live run, because a restore can precede that run.
     sampler: Option<SignalSampler>,
     times: AlarmTimes,
@@ -182,6 +198,7 @@ impl Alarms {
             when: alarm.when.as_ref().map(kernel),
             clear: alarm.clear.as_ref().map(kernel),
             commands: alarm.commands.as_ref().map(|fields| CommandReader::new(fields, &alarm.key, context)),
+            checker: alarm.checks.as_ref().map(|checks| Checker::new(checks, context)),
             sampler: None,
             times: AlarmTimes {
                 delay,
@@ -227,7 +244,13 @@ impl Alarms {
     }
 
     fn saved(&self, slot: usize) -> impl Serialize {
-        (self.keys.table.saved(slot), &self.keys.slots[slot])
+        let key = &self.keys.slots[slot];
+        let checks = match self.checker.as_ref().zip(key.checks.as_ref()) {
+            Some((checker, checks)) => checker.saved(checks, key.is_decided),
+            None if key.is_decided => SavedChecks::Decided,
+            None => SavedChecks::Undecided,
+        };
+        (self.keys.table.saved(slot), key, checks)
     }
 
     fn restore_key(&mut self, key: SavedKey, mut saved: AlarmSlot, alignment: &ColumnAlignment, w: i64) {
@@ -360,7 +383,11 @@ impl Operator for Alarms {
         let alignment = ColumnAlignment::new(&columns, layout, from);
         let w = if from.clock.watermark == FOREVER { last_event } else { from.clock.watermark };
         from.each_entry(|bytes| {
-            let (key, mut saved): (SavedKey, AlarmSlot) = snapshot::take(bytes)?;
+            let (key, mut saved, checks): (SavedKey, AlarmSlot, SavedChecks) = snapshot::take(bytes)?;
+            saved.is_decided = checks.is_decided();
+            if let (Some(checker), Some(_)) = (&self.checker, saved.alarm.last_record) {
+                saved.checks = Some(checker.restore(checks, saved.alarm.now.max(w))?);
+            }
             saved.is_listed = from.is_reload && saved.alarm.is_listed();
             self.restore_key(key, saved, &alignment, if from.is_reload { NEVER } else { w });
             Ok(())
@@ -399,6 +426,7 @@ impl Operator for Alarms {
         let mut turn = AlarmTurn {
             plan: &self.plan,
             keys: &mut self.keys,
+            checker: self.checker.as_mut(),
             chunk,
             progress,
             times: &self.times,
@@ -460,6 +488,11 @@ impl Operator for Alarms {
 
     fn correct_clock(&mut self, step: StepBack) -> bool {
         self.keys.last_event = step.corrected(self.keys.last_event);
+        if let Some(checker) = &self.checker {
+            for checks in self.keys.slots.iter_mut().filter_map(|key| key.checks.as_mut()) {
+                checker.correct_clock(checks, step);
+            }
+        }
         self.update_keys(|key| {
             key.alarm.correct_clock(step);
             key.emitted = (NEVER, 0);

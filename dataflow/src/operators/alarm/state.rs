@@ -100,6 +100,8 @@ pub enum AlarmTimer {
     Withdraw,
     Delay,
     Silence,
+    /// Evaluates the conditions again.
+    Check,
     Reminder,
     Unlist,
     /// Forgets a key whose silence has been acknowledged.
@@ -246,6 +248,7 @@ impl KeyAlarm {
                 self.skip_reminders(1, at.time);
                 return self.event(AlarmChange::Reminder, at);
             }
+            AlarmTimer::Check => {}
             AlarmTimer::Unlist => self.raised = None,
             AlarmTimer::Retire => {
                 self.last_record = None;
@@ -288,9 +291,35 @@ impl KeyAlarm {
         at: AlarmMoment,
         times: &AlarmTimes,
     ) -> Option<AlarmEvent> {
-        self.now = at.time;
         self.last_record = Some(at.time);
-        self.true_since = when.map_or(self.true_since, |is_true| is_true.then(|| self.true_since.unwrap_or(at.time)));
+        self.decide(when, clears, at, times)
+    }
+
+    /// Applies the conditions without a record, which ends no silence.
+    pub fn check(
+        &mut self,
+        when: Option<bool>,
+        clears: bool,
+        at: AlarmMoment,
+        times: &AlarmTimes,
+    ) -> Option<AlarmEvent> {
+        if self.active().is_some_and(|active| active.cause == AlarmCause::Silent) {
+            self.now = at.time;
+            self.note_truth(when, at.time);
+            return None;
+        }
+        self.decide(when, clears, at, times)
+    }
+
+    #[inline]
+    fn note_truth(&mut self, when: Option<bool>, time: i64) {
+        self.true_since = when.map_or(self.true_since, |is_true| is_true.then(|| self.true_since.unwrap_or(time)));
+    }
+
+    #[inline]
+    fn decide(&mut self, when: Option<bool>, clears: bool, at: AlarmMoment, times: &AlarmTimes) -> Option<AlarmEvent> {
+        self.now = at.time;
+        self.note_truth(when, at.time);
         let Some(active) = self.raised.as_mut().filter(|raised| raised.state != AlarmState::Cleared) else {
             return self.raise_if_due(at, times);
         };

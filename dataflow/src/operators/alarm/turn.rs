@@ -3,6 +3,7 @@
 //! A timer fires once the watermark is past its time, and a command applies once the watermark has reached its time. A
 //! record first does both for its own key up to its time, so results do not depend on when other keys are visited.
 
+use super::checks::Checker;
 use super::commands::KeyCommand;
 use super::results::{self, AlarmResult};
 use super::state::{AlarmEvent, AlarmMoment, AlarmTimer, AlarmTimes, AppliedCommand};
@@ -11,6 +12,7 @@ use crate::batch::{Chunk, Origin, Rows, phase};
 use crate::clock::Progress;
 use crate::column::from_values;
 use crate::interface::OperatorContext;
+use crate::kernel::RowRecord;
 use crate::observe::alarms::{AlarmChange, AlarmCommand, AlarmKey, AlarmUpdate, CommandOutcome};
 use crate::observe::trace::TracePoint;
 use crate::operators::window::rows::WindowRecord;
@@ -36,6 +38,7 @@ pub struct RecordConditions {
 pub struct AlarmTurn<'t> {
     pub plan: &'t Alarm,
     pub keys: &'t mut AlarmKeys,
+    pub checker: Option<&'t mut Checker>,
     pub chunk: &'t Chunk,
     pub progress: &'t Progress<'t>,
     pub times: &'t AlarmTimes,
@@ -133,8 +136,17 @@ impl AlarmTurn<'_> {
             self.changed(slot, index, Some(event));
         }
         let key = &mut self.keys.slots[slot];
-        if when.is_some() || !key.is_decided || self.plan.record.is_latest() {
-            key.is_decided = when.is_some();
+        let mut is_decisive = when.is_some();
+        if let Some(checker) = &mut self.checker {
+            checker.record(
+                &mut key.checks,
+                RowRecord { rows, layout: self.context.input_layout(0), row, parts: &[] },
+                at.time,
+            );
+            is_decisive &= !checker.lacks_fields(rows, row);
+        }
+        if is_decisive || !key.is_decided || self.plan.record.is_latest() {
+            key.is_decided = is_decisive;
             if key.row.replace(row as u32).is_none() {
                 self.with_rows.push(slot as u32);
             }
@@ -249,7 +261,7 @@ impl AlarmTurn<'_> {
     /// Fires the timers that precede one of the kind `kept` at `until`.
     fn fire_timers(&mut self, slot: usize, until: i64, kept: AlarmTimer, last: usize) {
         let times = self.times;
-        while let Some((time, timer)) = self.keys.slots[slot].alarm.timer(times).filter(|next| *next < (until, kept)) {
+        while let Some((time, timer)) = self.keys.slots[slot].timer(times).filter(|next| *next < (until, kept)) {
             // At the end of the history, `horizon` fires it without a later watermark.
             let index = self.progress.reaches(if self.ends_history(time) { time } else { time + 1 }).min(last);
             if timer == AlarmTimer::Reminder {
@@ -259,6 +271,10 @@ impl AlarmTurn<'_> {
                 }
             }
             let at = AlarmMoment { time, is_muted: time != NEVER && time <= self.progress.muted_until };
+            if timer == AlarmTimer::Check {
+                self.check(slot, index, at);
+                continue;
+            }
             let event = self.keys.slots[slot].alarm.fire(timer, at, times);
             self.changed(slot, index, event);
             let key = &mut self.keys.slots[slot];
@@ -266,7 +282,26 @@ impl AlarmTurn<'_> {
                 key.latest = None;
                 key.row = None;
                 key.is_decided = false;
+                key.checks = None;
             }
+        }
+    }
+
+    fn check(&mut self, slot: usize, index: usize, at: AlarmMoment) {
+        let key = &self.keys.slots[slot];
+        let latest = (key.row.is_some() || key.latest.is_none()).then(|| self.latest(slot));
+        let AlarmSlot { alarm, checks: Some(checks), latest: record, row, .. } = &mut self.keys.slots[slot] else {
+            return;
+        };
+        *row = None;
+        *record = latest.or(record.take());
+        let (Some(checker), Some(record)) = (&mut self.checker, record) else { return };
+        let layout = self.context.input_layout(0);
+        let RecordConditions { when, clears } =
+            checker.check(self.plan, checks, record, layout, at.time, &self.times.gaps);
+        match alarm.check(when, clears, at, self.times) {
+            None => self.keys.table.touch(slot),
+            event => self.changed(slot, index, event),
         }
     }
 

@@ -91,7 +91,7 @@ fn plan(case: &Case, merged: bool) -> Plan {
     nodes.push(node(Op::Join(case.join.clone()), inputs, 1, 0));
     let mut streams = vec![stream("J", 4)];
     if merged {
-        let branch = |input| Branch { input, condition: None, columns: (0..3).map(Some).collect() };
+        let branch = |input| Branch { input, condition: None, columns: (0..3).map(Some).collect(), marks: Vec::new() };
         nodes.push(node(Op::Merge(vec![branch(0), branch(1)]), vec![3, 0], 0, 1));
         nodes.push(node(Op::Limit(400), vec![4], 0, 1));
         nodes.push(node(Op::Emit, vec![5], 0, 1));

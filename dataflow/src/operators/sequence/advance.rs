@@ -148,7 +148,9 @@ impl SequenceDetector {
             } else if candidate.leads && fills_more {
                 self.add_holder(run);
             }
-            if !step.forks {
+            if candidate.retry.is_some() {
+                self.retry(run, candidate, incoming, context);
+            } else if !step.forks {
                 chosen = Some(candidate);
             } else if !self.fork(run, candidate, incoming, context) {
                 return;
@@ -230,14 +232,20 @@ impl SequenceDetector {
 
     /// A copy of the run captures the record. Returns whether the run itself is still open.
     fn fork(&mut self, run: u32, candidate: &Candidate, incoming: &IncomingRecord, context: &OperatorContext) -> bool {
-        self.moment += 1;
         let generation = self.store.runs.get(run).generation;
-        let copy = self.store.runs.copy(run, self.moment, &mut self.store.buffer);
+        let copy = self.copy(run);
         if candidate.step.forks_once {
             self.store.runs.get_mut(run).filled |= candidate.taken;
         }
         self.transition(copy, candidate, incoming, context);
         self.store.runs.is(run, generation)
+    }
+
+    pub(super) fn copy(&mut self, run: u32) -> u32 {
+        self.moment += 1;
+        let copy = self.store.runs.copy(run, self.moment, &mut self.store.buffer);
+        self.store.runs.share_reserves(run, copy);
+        copy
     }
 
     /// Moves a run to another state without a capture. Returns whether it is still open.
@@ -260,7 +268,13 @@ impl SequenceDetector {
 
     /// Captures the record in a run and moves the run to its next state.
     #[inline]
-    fn transition(&mut self, run: u32, candidate: &Candidate, incoming: &IncomingRecord, context: &OperatorContext) {
+    pub(super) fn transition(
+        &mut self,
+        run: u32,
+        candidate: &Candidate,
+        incoming: &IncomingRecord,
+        context: &OperatorContext,
+    ) {
         if incoming.automaton.only_captures {
             self.transition_with::<false>(run, candidate, incoming, context);
         } else {
@@ -305,8 +319,7 @@ impl SequenceDetector {
         };
         at.state = next.unwrap_or(at.state);
         if EFFECTS && candidate.leads && at.filled == 0 {
-            self.captured_by_lead = true;
-            self.end_reserves(run, context);
+            self.add_holder(run);
         }
         self.trace_change(run, RunChange::Captured(step.element));
         let Some(next) = next else { return self.end_all(run, |_| MatchEnd::at(incoming), context) };

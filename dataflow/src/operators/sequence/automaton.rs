@@ -8,6 +8,7 @@ use super::bound::RunBound;
 use super::followers::RunTraits;
 use super::predicate::{FloatTest, Predicate, slots_of};
 use super::prefixes::{PrefixStep, PrefixTests, probes_prefixes};
+use super::retries::StepRetry;
 use rarog_plan::limits::AND_MEMBERS;
 use rarog_plan::plan::{Element, Expr, MatchSkip, Note, SelectionStrategy, Sequence, SequenceEvent};
 use rarog_plan::plan::{StateTrigger, StepCandidate, StepGraph, StepState, StepSwitch, StepWait};
@@ -108,6 +109,8 @@ pub struct Candidate {
     pub taken: u64,
     /// Whether that AND can start a run.
     pub leads: bool,
+    /// Set if a copy of the run captures the record, so that the run can try the next one.
+    pub retry: Option<StepRetry>,
     pub step: StepCandidate,
 }
 
@@ -123,6 +126,8 @@ pub struct AutomatonState {
     pub switches: Vec<(usize, StepSwitch)>,
     pub candidates: Vec<Candidate>,
     pub wait: Option<StepWait>,
+    /// Whether the end of its wait decides a [`StepRetry`].
+    pub ends_retries: bool,
     pub on_skip: Option<u32>,
     pub is_final: bool,
     pub reports: bool,
@@ -209,6 +214,8 @@ pub struct Automaton {
     pub is_strict: bool,
     /// Whether runs can fork.
     pub forks: bool,
+    /// Whether a candidate has a [`StepRetry`].
+    pub retries: bool,
     /// Whether matches contained in another match are suppressed.
     pub contains: bool,
     /// Whether a run can match without capturing a record, such as at its deadline.
@@ -235,6 +242,12 @@ impl Automaton {
         let ports = same.len();
         let forks = sequence.forks();
         let graph = StepGraph::of(sequence).ok_or("the sequence has too many states")?;
+        let retries = StepRetry::all(sequence);
+        // A match ends its own reserves, and the copies of a run differ from it.
+        let leads =
+            |state: &StepState| state.candidates.iter().any(|step| step.unfinished.is_some() && step.next.is_some());
+        let are_distinct =
+            !retries.is_empty() || graph.starts.iter().any(|start| leads(&graph.states[*start as usize]));
         let mut automaton = Automaton {
             matchers: Vec::new(),
             states: Vec::new(),
@@ -242,7 +255,7 @@ impl Automaton {
             ambiguous: Vec::new(),
             signatures: Vec::new(),
             // Each run has its own forecasts.
-            traits: RunTraits::of(sequence).filter(|_| sequence.summary.is_none()),
+            traits: RunTraits::of(sequence).filter(|_| sequence.summary.is_none() && !are_distinct),
             filters: vec![Vec::new(); ports],
             probes: vec![Vec::new(); ports],
             by_partition: vec![0; ports],
@@ -254,6 +267,7 @@ impl Automaton {
             absence_slot: sequence.starts_with_absence().then_some(sequence.slots.len() + sequence.groups.len()),
             is_strict: sequence.uses(SelectionStrategy::Strict),
             forks,
+            retries: !retries.is_empty(),
             contains: sequence.mode == SelectionStrategy::Next && !forks && !sequence.each && sequence.has_loops(),
             ends_at_deadline: graph.states.iter().any(|state| state.reports || state.wait.is_some()),
             within: sequence.within,
@@ -290,6 +304,12 @@ impl Automaton {
         for state in &graph.states {
             let first = &graph.states[graph.starts[state.alternative] as usize];
             let mut state = automaton.state(sequence, state, first, &matchers[state.alternative], &nots);
+            let alternative = state.alternative;
+            let own = || retries.iter().filter(|retry| retry.alternative == alternative);
+            state.ends_retries = own().any(|retry| Some(retry.last_absence) == state.awaited_absence());
+            for candidate in &mut state.candidates {
+                candidate.retry = own().find(|retry| retry.element == candidate.step.element).copied();
+            }
             for candidate in state.candidates.iter_mut().filter(|candidate| candidate.step.starts_afresh) {
                 let matcher = candidate.matcher;
                 candidate.matcher = *afresh.entry(matcher).or_insert_with(|| automaton.afresh(matcher));
@@ -482,7 +502,14 @@ impl Automaton {
         let candidate = |(index, &matcher): (usize, &usize)| {
             let member = step.unfinished.map(|unfinished| AndMember { bit: 1 << index, all, unfinished, ambiguous });
             let forked = if is_forked_once { 1_u64.wrapping_shl(step.element as u32) } else { 0 };
-            Candidate { matcher, member, taken: member.map_or(forked, |member| member.bit), leads, step: step.clone() }
+            Candidate {
+                matcher,
+                member,
+                taken: member.map_or(forked, |member| member.bit),
+                leads,
+                retry: None,
+                step: step.clone(),
+            }
         };
         matchers.iter().enumerate().map(candidate).collect()
     }

@@ -224,15 +224,10 @@ impl Comparison {
                 return if operand == Value::Null { Interval::EMPTY } else { Interval::ALL };
             };
             interval = widened(interval, 0.0);
-            if let Operation::Binary(BinOp::Mul | BinOp::Div, _) | Operation::Divides(..) = operation {
-                let is_of_ints =
-                    matches!(operand, Value::Int(_)) && !matches!(operation, Operation::Binary(BinOp::Mul, _));
-                if has_times {
-                    // The result may be rounded to nanoseconds.
-                    interval = Interval { low: interval.low - 1.0, high: interval.high + 1.0 };
-                } else if is_of_ints {
-                    interval = before_truncation(interval);
-                }
+            if has_times && matches!(operation, Operation::Binary(BinOp::Mul | BinOp::Div, _) | Operation::Divides(..))
+            {
+                // The result may be rounded to nanoseconds.
+                interval = Interval { low: interval.low - 1.0, high: interval.high + 1.0 };
             }
             interval = operation.inverse(interval, number);
             if interval.low.is_nan() || interval.high.is_nan() {
@@ -247,11 +242,6 @@ impl Comparison {
 fn widened(Interval { low, high }: Interval, magnitude: f64) -> Interval {
     let slack = |end: f64| end.abs().min(f64::MAX) * SLACK + magnitude.abs() * SLACK + f64::MIN_POSITIVE;
     Interval { low: low.min(f64::MAX) - slack(low), high: high.max(f64::MIN) + slack(high) }
-}
-
-/// Adds the quotients that are truncated to a value in the interval.
-fn before_truncation(Interval { low, high }: Interval) -> Interval {
-    Interval { low: if low > 0.0 { low } else { low - 1.0 }, high: if high < 0.0 { high } else { high + 1.0 } }
 }
 
 fn scaled(Interval { low, high }: Interval, scale: impl Fn(f64) -> f64, is_reversed: bool) -> Interval {

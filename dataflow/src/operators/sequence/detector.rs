@@ -145,10 +145,12 @@ pub struct SequenceDetector {
     pub(super) known_until: i64,
     /// Runs that the record may advance.
     pub(super) touched: Vec<u32>,
-    /// Whether the record is used up by a leading AND, usually because it has completed one.
+    /// Whether the record is used up by a leading AND, usually because it is part of a match.
     pub(super) captured_by_lead: bool,
     /// The runs in whose leading AND the record has filled one more member, with their generations.
     pub(super) holders: Vec<(u32, u32)>,
+    /// The creation numbers of the reserves of the runs that have just matched.
+    pub(super) spent: Vec<u64>,
     /// The record numbers of the last match checked for containment, ascending.
     compared: Vec<u64>,
     pub(super) waited: WaitedRecords,
@@ -191,8 +193,12 @@ impl SequenceDetector {
         let order_key = if context.record_order() == RecordOrder::Sorted { None } else { sequence.order_key() };
         // A straggler can be behind by the time limit, and looks back as far again.
         let history = |within: i64| within.saturating_mul(if order_key.is_some() { 2 } else { 1 }).saturating_add(1);
+        let mut store = RunStore::new(buffer, automaton.signatures.len(), interpreter(), layouts);
+        if automaton.retries {
+            store.runs.track_families();
+        }
         SequenceDetector {
-            store: RunStore::new(buffer, automaton.signatures.len(), interpreter(), layouts),
+            store,
             items: MatchItems::new(sequence, context),
             interpreter: interpreter(),
             deadlines: VecDeque::new(),
@@ -211,6 +217,7 @@ impl SequenceDetector {
             pending: Vec::new(),
             captured_by_lead: false,
             holders: Vec::new(),
+            spent: Vec::new(),
             compared: Vec::new(),
             waited: WaitedRecords::default(),
             absences: automaton.absence_slot.map(|_| ExpiringKeys::new(sequence.within.map(history))),

@@ -33,6 +33,7 @@ mod prefixes;
 mod record_pool;
 mod record_queue;
 mod reserves;
+mod retries;
 mod rewind;
 mod run_view;
 pub(crate) mod runs;

@@ -20,7 +20,7 @@ const REPEATED_CAPTURES: u64 = 4096;
 pub fn slots(sequence: &Sequence, automaton: &Automaton) -> Vec<bool> {
     let hidden = Automaton::hidden_slots(sequence);
     // Forks copy a chain in constant time instead, and excluded prefixes are marked in its nodes.
-    if automaton.forks || automaton.states.iter().any(|state| state.prefix_tests.is_some()) {
+    if automaton.forks || automaton.retries || automaton.states.iter().any(|state| state.prefix_tests.is_some()) {
         return vec![false; sequence.slots.len() + hidden];
     }
     // The runs of other loops reach the same state and become followers at their first record.

@@ -21,6 +21,7 @@ use rarog_columns::cpu::{prefetch, prefetch_all};
 use rarog_columns::key_hash::check_values;
 use rarog_plan::eval::order::same_key;
 use rarog_plan::value::Value;
+use std::collections::hash_map::Entry;
 use std::sync::Arc;
 
 #[derive(Clone, Debug, Default)]
@@ -94,6 +95,8 @@ pub struct Runs {
     assignments: HashMap<u32, HashMap<u32, Vec<Assignment>>>,
     /// By run, the creation numbers of its reserves (see `reserves`).
     reserves: HashMap<u32, Vec<u64>>,
+    /// If steps are retried, the runs by their partition and first record.
+    families: Option<HashMap<(u32, Arrival), Vec<u32>>>,
     partitions: Vec<RunPartition>,
     free_partitions: Vec<u32>,
     by_key: HashTable<u32>,
@@ -104,7 +107,7 @@ pub struct Runs {
 
 heap_size!(Run { key });
 heap_size!(RunPartition { key, reported });
-heap_size!(Runs { runs, free, chains, assignments, reserves, partitions, by_key });
+heap_size!(Runs { runs, free, chains, assignments, reserves, families, partitions, by_key });
 
 impl RunPartition {
     /// Returns the id of the partition's snapshot entry.
@@ -123,12 +126,24 @@ impl Runs {
             slots,
             assignments: HashMap::default(),
             reserves: HashMap::default(),
+            families: None,
             partitions: Vec::new(),
             free_partitions: Vec::new(),
             by_key: HashTable::new(),
             changed: ChangedKeys::default(),
             open: 0,
         }
+    }
+
+    /// Call before the first run is added.
+    pub fn track_families(&mut self) {
+        self.families = Some(HashMap::default());
+    }
+
+    /// Returns the runs with the first record of this one.
+    pub fn family(&self, run: u32) -> &[u32] {
+        let Run { partition, began, .. } = *self.get(run);
+        self.families.as_ref().and_then(|families| families.get(&(partition, began))).map_or(&[], Vec::as_slice)
     }
 
     /// Number of open runs.
@@ -211,6 +226,20 @@ impl Runs {
         self.reserves.get(&run)
     }
 
+    /// Makes a copy a reserve of all that hold the original, and a holder of the original's reserves.
+    pub fn share_reserves(&mut self, run: u32, copy: u32) {
+        if self.reserves.is_empty() {
+            return;
+        }
+        let [original, copied] = [run, copy].map(|run| self.get(run).creation);
+        for holder in Vec::from_iter(self.of_partition(self.get(run).partition)) {
+            if let Some(reserves) = self.reserves.get_mut(&holder).filter(|reserves| reserves.contains(&original)) {
+                reserves.push(copied);
+            }
+        }
+        self.add_reserves(copy, self.reserves(run).cloned().unwrap_or_default());
+    }
+
     pub fn add_reserves(&mut self, run: u32, reserves: impl IntoIterator<Item = u64>) {
         for reserve in reserves {
             self.reserves.entry(run).or_default().push(reserve);
@@ -225,7 +254,6 @@ impl Runs {
     /// Forgets what a run keeps only during an unfinished AND.
     #[inline]
     pub fn leave_and(&mut self, run: u32, buffer: &mut CaptureBuffer) {
-        self.take_reserves(run);
         if !self.assignments.is_empty() {
             for assignment in self.take_assignments(run) {
                 self.release(run, assignment, buffer);
@@ -377,6 +405,9 @@ impl Runs {
             NONE => self.partitions[partition as usize].oldest = id,
             previous => self.runs[previous as usize].next = id,
         }
+        if let Some(families) = &mut self.families {
+            families.entry((partition, began)).or_default().push(id);
+        }
         let partition = &mut self.partitions[partition as usize];
         partition.newest = id;
         partition.runs += 1;
@@ -418,7 +449,17 @@ impl Runs {
 
     /// Frees an unlinked run and its captures.
     pub fn free(&mut self, run: u32, buffer: &mut CaptureBuffer) {
+        self.take_reserves(run);
         self.leave_and(run, buffer);
+        let Run { partition, began, .. } = self.runs[run as usize];
+        if let Some(Entry::Occupied(mut family)) =
+            self.families.as_mut().map(|families| families.entry((partition, began)))
+        {
+            family.get_mut().retain(|other| *other != run);
+            if family.get().is_empty() {
+                family.remove();
+            }
+        }
         let chains = &self.chains[run as usize * self.slots..][..self.slots];
         let freed: usize = chains.iter().enumerate().map(|(slot, chain)| buffer.release(slot, *chain)).sum();
         let partition = &mut self.partitions[self.runs[run as usize].partition as usize];

@@ -18,6 +18,7 @@ impl SequenceDetector {
 
     /// Marks the records that a matching run consumes.
     pub(super) fn consume(&mut self, run: u32) {
+        self.spend_reserves(run);
         let Some(skip) = self.automaton.skip else { return };
         let chains = &self.store.runs.chains(run)[..self.automaton.slots];
         let buffer = &self.store.buffer;
@@ -42,6 +43,9 @@ impl SequenceDetector {
 
     /// Ends the runs of a partition that start with a consumed record.
     pub(super) fn end_consumed(&mut self, partition: u32, context: &OperatorContext) {
+        if !self.spent.is_empty() {
+            self.end_reserves(partition, context);
+        }
         if self.consumed == 0 {
             return;
         }

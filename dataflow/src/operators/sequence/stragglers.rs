@@ -42,18 +42,22 @@ impl SequenceDetector {
             } else {
                 let runs = &self.store.runs;
                 // A fork is younger than the runs that began after its original.
-                let candidates =
-                    runs.of_partition(partition).take(if incoming.automaton.forks { usize::MAX } else { 1 });
+                let candidates = runs
+                    .of_partition(partition)
+                    .take(if incoming.automaton.forks || incoming.automaton.retries { usize::MAX } else { 1 });
                 self.touched.clear();
                 self.touched.extend(candidates.filter(|run| has_expired(runs.get(*run))));
             }
             if self.touched.is_empty() {
                 return;
             }
-            for index in 0..self.touched.len() {
-                let run = self.touched[index];
-                let deadline = self.store.runs.get(run).start.saturating_add(within);
-                self.end_at_deadline(run, deadline, incoming.progress, context);
+            let runs = &self.store.runs;
+            for (run, generation) in Vec::from_iter(self.touched.iter().map(|run| (*run, runs.get(*run).generation))) {
+                // A match can end other runs.
+                if self.store.runs.is(run, generation) {
+                    let deadline = self.store.runs.get(run).start.saturating_add(within);
+                    self.end_at_deadline(run, deadline, incoming.progress, context);
+                }
             }
         }
     }

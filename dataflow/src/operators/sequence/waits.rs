@@ -108,6 +108,9 @@ impl SequenceDetector {
         if let Some(group) = wait.drops {
             self.drop_iteration(run, group);
         }
+        if self.automaton.states[self.store.runs.get(run).state as usize].ends_retries {
+            self.end_retries(run, context);
+        }
         let at = self.store.runs.get_mut(run);
         let own_end = end(at);
         (at.last, at.filled) = (own_end.time, 0);

@@ -95,13 +95,16 @@ impl Continuity {
         self.due.first_key_value().map(|(end, _)| *end)
     }
 
-    /// Begins the empty windows of a stream without keys at its first watermark.
+    /// Begins the empty windows of a stream without keys with the first whole one after its first watermark.
     pub fn start(&mut self, w: i64) {
         let Some((empty, _)) = self.empty else { return };
         let (slot, _) = self.table.slot(&KeyColumns::new(Vec::new(), 1), 0);
         self.grow();
-        let end = i128::from(w);
-        self.keys[slot] = ReportedKey { end, last_end: end + i128::from(empty), ..ReportedKey::default() };
+        let mut end = i128::from(w);
+        while self.grid.start(self.grid.first_end(end)) < w.into() {
+            end = self.grid.first_end(end);
+        }
+        self.keys[slot] = ReportedKey { end, last_end: i128::from(w) + i128::from(empty), ..ReportedKey::default() };
         self.schedule(slot);
     }
 

@@ -9,7 +9,7 @@ use crate::operators::aggregate::accumulator::Rank;
 use crate::state::heap_size::heap_size;
 use crate::state::snapshot::SnapshotReader;
 use rarog_plan::identity::StateEdit;
-use rarog_plan::plan::{Layout, Op};
+use rarog_plan::plan::{ColumnDef, Layout, Op};
 use rarog_plan::value::Value;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -65,6 +65,21 @@ impl WindowRecord {
             }
         }
         self.whole = rows.whole.as_ref().map(|whole| whole.get(row));
+    }
+
+    pub fn event(&self) -> &Arc<str> {
+        &self.event
+    }
+
+    /// Changes the value of a column, also in the original record.
+    pub fn set(&mut self, column: usize, value: Value, layout: &Layout) {
+        if let (Some(Value::Map(whole)), ColumnDef { name, hidden: false, .. }) =
+            (&mut self.whole, &layout.columns[column])
+        {
+            let whole = Arc::make_mut(whole);
+            _ = if value == Value::Null { whole.shift_remove(name) } else { whole.insert(name.clone(), value.clone()) };
+        }
+        self.values[column] = value;
     }
 
     /// Returns the original record, or else a map of its visible columns.

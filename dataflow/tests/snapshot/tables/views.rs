@@ -9,7 +9,7 @@ pub type Contents = BTreeMap<Vec<Option<i64>>, Value>;
 pub type Definition = fn(&Rows) -> Contents;
 
 /// `TOTALS` stands for these items over `x`.
-pub const TOTALS: &str = ".aggregate(n: count(), c: count(x), s: sum(x) ?? 0, mean: avg(x * 0.25), lo: min(x), hi: max(x), d: count_distinct(x), xs: collect(x), top: top_by(x, x / 2, 2), low: min_by(x, x / 2), big: count(where: x > 3))";
+pub const TOTALS: &str = ".aggregate(n: count(), c: count(x), s: sum(x) ?? 0, mean: avg(x * 0.25), lo: min(x), hi: max(x), d: count_distinct(x), xs: collect(x), top: top_by(x, to_int(x / 2), 2), low: min_by(x, to_int(x / 2)), big: count(where: x > 3))";
 
 /// The views, named `V0`, `V1`, and so on. Later views may read `V0`.
 pub const VIEWS: [(&str, Definition); 14] = [

@@ -51,6 +51,13 @@ impl ExprNames<'_> {
         known.map_or_else(|| format!("column {column}"), column_name)
     }
 
+    /// Returns the input of a merge, if the expression reads a field by its name.
+    fn merged_input(&self, expr: &Expr) -> Option<&str> {
+        let Expr::If(mark, ..) = expr else { return None };
+        let Expr::Column(mark) = **mark else { return None };
+        self.layout?.columns.get(mark as usize)?.name.strip_prefix("through ")?.strip_suffix(' ')
+    }
+
     /// Returns the name of a join input or sequence slot.
     fn part(&self, part_index: u32) -> String {
         let known = match self.parts.map(|node| &node.op) {
@@ -118,7 +125,7 @@ impl ExprNames<'_> {
                 | Expr::If(..)
                 | Expr::Range(..)
         );
-        if compound { format!("({text})") } else { text }
+        if compound && self.merged_input(expr).is_none() { format!("({text})") } else { text }
     }
 
     /// Formats an expression.
@@ -148,6 +155,7 @@ impl ExprNames<'_> {
             Expr::Aggregate(call) => self.call(*call),
             Expr::Key(key) => self.key(*key),
             Expr::Partition => "_partition".into(),
+            Expr::Call(Builtin::Nanos, args) => format!("{} / 1ns", self.operand(&args[0])),
             Expr::Unary(UnOp::Not, a) => format!("not {}", self.operand(a)),
             Expr::Unary(UnOp::Neg, a) => format!("-{}", self.operand(a)),
             Expr::Unary(UnOp::BitNot, a) => format!("~{}", self.operand(a)),
@@ -158,6 +166,9 @@ impl ExprNames<'_> {
             Expr::In(a, b) => two(a, "in", b),
             Expr::IsNull(a) => format!("{} is null", self.operand(a)),
             Expr::Range(closed, a, b) => two(a, if *closed { "..=" } else { ".." }, b),
+            Expr::If(_, field, _) if let Some(input) = self.merged_input(expr) => {
+                format!("{input}.{}", self.expr(field))
+            }
             Expr::If(c, a, b) => format!("if {} then {} else {}", self.expr(c), self.expr(a), self.expr(b)),
             Expr::Array(items) => format!("[{}]", self.list(items)),
             Expr::Map(items) => {
@@ -195,16 +206,19 @@ impl ExprNames<'_> {
             TrailingRange::Records(n) => n.to_string(),
         };
         let current = if trailing.has_current { "" } else { ", current: false" };
-        let carry = if trailing.carries { ", carry: true" } else { "" };
+        let carry = if trailing.call.function.holds_values() && !trailing.carries { ", carry: false" } else { "" };
         format!("{text}{comma}over: {over}{current}{carry})")
     }
 
     /// Formats a call of an aggregate function.
     pub fn aggregate_call(&self, call: &AggregateCall) -> String {
         use AggregateFn::{FirstWhere, Integral, LastWhere};
-        let holds_values = call.function.holds_values();
-        let is_packed = call.function.ranks() || holds_values || matches!(call.function, FirstWhere | LastWhere);
+        let is_packed = call.function.ranks() || matches!(call.function, FirstWhere | LastWhere);
         let (argument, filter) = match &call.argument {
+            _ if let Some((filter, value, gaps)) = call.held_parts() => {
+                let filter = filter.map_or(String::new(), |filter| format!(", where: {}", self.expr(filter)));
+                (Some(value), filter + &gaps.map_or(String::new(), |gaps| format!(", gaps: {gaps}")))
+            }
             Some(Expr::If(filter, value, _)) if is_packed => {
                 (Some(&**value), format!(", where: {}", self.expr(filter)))
             }
@@ -212,9 +226,6 @@ impl ExprNames<'_> {
         };
         let argument = match argument {
             Some(Expr::Array(parts)) if call.function.ranks() => self.list(&[parts[1].clone(), parts[0].clone()]),
-            Some(Expr::Array(parts)) if holds_values && parts.len() == 3 => {
-                format!("{}, gaps: {}", self.expr(&parts[1]), self.expr(&parts[2]))
-            }
             Some(Expr::Array(parts)) if is_packed => self.list(&parts[parts.len() - 1..]),
             argument => argument.map_or(String::new(), |argument| self.expr(argument)),
         };
@@ -350,6 +361,7 @@ pub fn operator(plan: &Plan, node: &Node) -> String {
             format!(".distinct({}{within})", names.list(by))
         }
         Op::Limit(n) => format!(".limit({n})"),
+        Op::KeyedLimit { n, key } => format!("{}.limit({n})", keys(&names, key)),
         Op::Process { function, args, .. } => {
             format!(".process({})", names.expr(&Expr::CallFn(*function, args.clone())))
         }
@@ -483,6 +495,7 @@ pub fn state(plan: &Plan, node: &Node) -> Option<String> {
         Op::Distinct { forgets: true, .. } => ".distinct: the last 1000000 values seen (max_keys)".into(),
         Op::Distinct { .. } => ".distinct: every value ever seen".into(),
         Op::Limit(_) => ".limit: a counter".into(),
+        Op::KeyedLimit { .. } => ".limit: a counter for each key".into(),
         Op::Timer { .. } => "timer: the time of its next record".into(),
         Op::Join(join) => {
             let span = join.window.saturating_add(delay(plan, node));

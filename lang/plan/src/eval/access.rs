@@ -1,7 +1,8 @@
 //! Elements, slices, members and ranges (docs/language/basics.md).
 
+use super::effort::within_limit;
 use super::nesting::elements_fit;
-use super::order::{compare, compare_int_float};
+use super::order::compare;
 use crate::value::{Map, Value};
 use std::ops::{Range, RangeInclusive};
 use std::sync::Arc;
@@ -94,31 +95,28 @@ pub fn characters(text: &str, from: usize, to: usize) -> &str {
     &text[start..end]
 }
 
-fn range_len(range: &RangeInclusive<i64>) -> u64 {
+pub fn range_len(range: &RangeInclusive<i64>) -> u64 {
     if range.is_empty() { 0 } else { range.end().abs_diff(*range.start()).saturating_add(1) }
 }
 
 /// A range as an array; null if it has more than [`RANGE_LEN`] elements.
 pub fn range_array(range: Option<RangeInclusive<i64>>) -> Value {
     match range {
-        Some(range) if range_len(&range) <= RANGE_LEN => Value::Array(Arc::new(range.map(Value::Int).collect())),
+        Some(range) if within_limit(range_len(&range) <= RANGE_LEN) => {
+            Value::Array(Arc::new(range.map(Value::Int).collect()))
+        }
         _ => Value::Null,
     }
 }
 
-/// Evaluates `value in from..to` without materializing the range, which may therefore have any length.
-pub fn range_contains(value: &Value, range: Option<RangeInclusive<i64>>) -> Value {
-    let Some(range) = range else { return Value::Null };
-    match value {
-        Value::Null => Value::Null,
-        Value::Int(int) => Value::Bool(range.contains(int)),
-        Value::Float(float) => {
-            let inside =
-                compare_int_float(*range.start(), *float).is_le() && compare_int_float(*range.end(), *float).is_ge();
-            Value::Bool(inside && float.trunc() == *float)
-        }
-        _ => Value::Bool(false),
+/// Evaluates `value in from..to`, or `from..=to` if `included`. A range contains every number between its bounds.
+pub fn range_contains(value: &Value, from: &Value, to: &Value, included: bool) -> Value {
+    let is_number = |value: &Value| matches!(value, Value::Int(_) | Value::Float(_));
+    if *value == Value::Null || !is_number(from) || !is_number(to) {
+        return Value::Null;
     }
+    let end = compare(value, to);
+    Value::Bool(is_number(value) && compare(from, value).is_le() && (end.is_lt() || included && end.is_eq()))
 }
 
 /// Evaluates `set(c, index or key, x)`. Returns null if an array index is out of bounds. Updates `value` in place if it
@@ -219,13 +217,13 @@ mod tests {
 
     proptest! {
         #[test]
-        fn range_contains_matches_array(from in -5_i64..5, to in -5_i64..5, included: bool, half in -12_i64..12) {
-            let bounds = || range(&Value::Int(from), &Value::Int(to), included);
-            for value in [Value::Int(half), Value::Float(half as f64 / 2.0), Value::Null, text("1")] {
-                if bounds().is_none_or(|range| range_len(&range) <= RANGE_LEN) {
-                    prop_assert_eq!(range_contains(&value, bounds()), contains(&value, &range_array(bounds())));
-                }
+        fn ranges_contain_their_elements_and_the_numbers_between(from in -5_i64..5, to in -5_i64..5, included: bool, int in -6_i64..6) {
+            let [from, to] = [from, to].map(Value::Int);
+            let has = |value: Value, included| range_contains(&value, &from, &to, included);
+            for value in [Value::Int(int), Value::Float(int as f64), Value::Null, text("1")] {
+                prop_assert_eq!(has(value.clone(), included), contains(&value, &range_array(range(&from, &to, included))));
             }
+            prop_assert_eq!(has(Value::Float(int as f64 + 0.5), included), has(Value::Int(int), false));
         }
 
         #[test]

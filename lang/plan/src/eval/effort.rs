@@ -16,6 +16,18 @@ pub fn count(values: usize) {
     VISITED.set(VISITED.get().wrapping_add(values as u64));
 }
 
+/// More values than any evaluation may visit.
+const UNAFFORDABLE: usize = 1 << 41;
+
+/// Returns `fits`. A value that does not fit its limit costs more than any budget, which ends its evaluation.
+#[inline]
+pub fn within_limit(fits: bool) -> bool {
+    if !fits {
+        count(UNAFFORDABLE);
+    }
+    fits
+}
+
 /// Measures the number of values that an evaluation visits.
 pub struct EffortMeter {
     seen: u64,
@@ -23,8 +35,13 @@ pub struct EffortMeter {
 
 impl EffortMeter {
     /// Starts measuring from the current count.
-    pub fn new() -> EffortMeter {
+    pub fn start() -> EffortMeter {
         EffortMeter { seen: VISITED.get() }
+    }
+
+    /// Returns whether a value has exceeded a limit since the last call.
+    pub fn has_exceeded(&mut self) -> bool {
+        self.spent() >= UNAFFORDABLE
     }
 
     /// Returns the number of values visited since the last call.

@@ -163,11 +163,11 @@ proptest! {
                 BinOp::Add => Some(a + b),
                 BinOp::Sub => Some(a - b),
                 BinOp::Mul => Some(a * b),
-                BinOp::Div => a.checked_div(b),
+                BinOp::TruncDiv => a.checked_div(b),
                 _ => a.checked_rem(b),
             }
         };
-        for op in [BinOp::Add, BinOp::Sub, BinOp::Mul, BinOp::Div, BinOp::Rem] {
+        for op in [BinOp::Add, BinOp::Sub, BinOp::Mul, BinOp::TruncDiv, BinOp::Rem] {
             let exact = wide(op).and_then(|exact| i64::try_from(exact).ok());
             prop_assert_eq!(binary(op, &Value::Int(a), &Value::Int(b)), exact.map_or(Value::Null, Value::Int));
         }
@@ -206,7 +206,7 @@ proptest! {
     #[test]
     fn operators_are_total_and_finite(a in values(), b in values()) {
         use BinOp::*;
-        for op in [Eq, Ne, Lt, Le, Gt, Ge, Add, Sub, Mul, Div, Rem, Pow, BitOr, BitXor, BitAnd, Shl, Shr] {
+        for op in [Eq, Ne, Lt, Le, Gt, Ge, Add, Sub, Mul, Div, TruncDiv, Rem, Pow, BitOr, BitXor, BitAnd, Shl, Shr] {
             let value = binary(op, &a, &b);
             prop_assert!(!matches!(value, Value::Float(float) if !float.is_finite()));
             if a == Value::Null || b == Value::Null {

@@ -9,7 +9,7 @@
 pub mod access;
 pub mod builtin;
 pub mod convert;
-mod effort;
+pub mod effort;
 pub mod interpreter;
 #[cfg(test)]
 mod laws;

@@ -1,7 +1,7 @@
 //! Depth and size limits for collections, which bound the cost of formatting, comparing and dropping a value. A value
-//! that exceeds them becomes null.
+//! that exceeds them becomes null, and ends its evaluation.
 
-use super::effort::count;
+use super::effort::{count, within_limit};
 use crate::value::Value;
 
 /// The maximum nesting of arrays and maps. It leaves room for a literal (128 levels) around a payload (64 levels).
@@ -18,7 +18,7 @@ pub fn elements_fit<'v>(mut elements: impl Iterator<Item = &'v Value>) -> bool {
     let mut left = VALUE_ITEMS;
     let fits = elements.all(|element| take(element, VALUE_DEPTH - 1, &mut left));
     count(VALUE_ITEMS - left);
-    fits
+    within_limit(fits)
 }
 
 /// Returns whether a value is within the limits. One that was built incrementally may not be.

@@ -1,6 +1,7 @@
 //! Operators on values (docs/language/basics.md): three-valued logic, exact comparison, and arithmetic that returns
 //! null if the result overflows, is infinite or is undefined.
 
+use super::effort::within_limit;
 use super::nesting::TEXT_BYTES;
 use super::order::compare;
 use crate::plan::{BinOp, UnOp};
@@ -72,7 +73,9 @@ pub fn binary(op: BinOp, a: &Value, b: &Value) -> Value {
         BinOp::Gt => ordered(Ordering::is_gt),
         BinOp::Ge => ordered(Ordering::is_ge),
         BinOp::BitOr | BinOp::BitXor | BinOp::BitAnd | BinOp::Shl | BinOp::Shr => bits(op, a, b),
-        BinOp::Add | BinOp::Sub | BinOp::Mul | BinOp::Div | BinOp::Rem | BinOp::Pow => arithmetic(op, a, b),
+        BinOp::Add | BinOp::Sub | BinOp::Mul | BinOp::Div | BinOp::TruncDiv | BinOp::Rem | BinOp::Pow => {
+            arithmetic(op, a, b)
+        }
     }
 }
 
@@ -100,7 +103,11 @@ fn arithmetic(op: BinOp, a: &Value, b: &Value) -> Value {
 }
 
 fn joined(a: &str, b: &str) -> Value {
-    if a.len().saturating_add(b.len()) > TEXT_BYTES { Value::Null } else { Value::Str([a, b].concat().into()) }
+    if within_limit(a.len().saturating_add(b.len()) <= TEXT_BYTES) {
+        Value::Str([a, b].concat().into())
+    } else {
+        Value::Null
+    }
 }
 
 fn int_arithmetic(op: BinOp, a: i64, b: i64) -> Value {
@@ -108,7 +115,8 @@ fn int_arithmetic(op: BinOp, a: i64, b: i64) -> Value {
         BinOp::Add => a.checked_add(b),
         BinOp::Sub => a.checked_sub(b),
         BinOp::Mul => a.checked_mul(b),
-        BinOp::Div => a.checked_div(b),
+        BinOp::Div => return float_arithmetic(op, a as f64, b as f64),
+        BinOp::TruncDiv => a.checked_div(b),
         BinOp::Rem if b == -1 => Some(0),
         BinOp::Rem => a.checked_rem(b),
         _ => power(a, b),
@@ -131,7 +139,7 @@ fn float_arithmetic(op: BinOp, a: f64, b: f64) -> Value {
         BinOp::Add => a + b,
         BinOp::Sub => a - b,
         BinOp::Mul => a * b,
-        BinOp::Div => a / b,
+        BinOp::Div | BinOp::TruncDiv => a / b,
         BinOp::Rem => a % b,
         _ => a.powf(b),
     })
@@ -151,15 +159,15 @@ fn time_arithmetic(op: BinOp, a: &Value, b: &Value) -> Value {
         (BinOp::Rem, Value::Duration(a), Value::Duration(b)) => {
             duration(if *b == -1 { Some(0) } else { a.checked_rem(*b) })
         }
-        (BinOp::Div, Value::Duration(a), Value::Duration(b)) => finite(*a as f64 / *b as f64),
+        (BinOp::Div | BinOp::TruncDiv, Value::Duration(a), Value::Duration(b)) => finite(*a as f64 / *b as f64),
         (BinOp::Mul, Value::Duration(d), Value::Int(n)) | (BinOp::Mul, Value::Int(n), Value::Duration(d)) => {
             duration(d.checked_mul(*n))
         }
-        (BinOp::Div, Value::Duration(d), Value::Int(n)) => duration(d.checked_div(*n)),
+        (BinOp::Div | BinOp::TruncDiv, Value::Duration(d), Value::Int(n)) => duration(d.checked_div(*n)),
         (BinOp::Mul, Value::Duration(d), Value::Float(f)) | (BinOp::Mul, Value::Float(f), Value::Duration(d)) => {
             duration(truncated(*d as f64 * f))
         }
-        (BinOp::Div, Value::Duration(d), Value::Float(f)) => duration(truncated(*d as f64 / f)),
+        (BinOp::Div | BinOp::TruncDiv, Value::Duration(d), Value::Float(f)) => duration(truncated(*d as f64 / f)),
         _ => Value::Null,
     }
 }
@@ -199,11 +207,12 @@ mod tests {
     }
 
     #[test]
-    fn integers_truncate_and_never_wrap() {
-        assert_eq!(ints(BinOp::Div, -7, 2), Value::Int(-3));
+    fn integers_never_wrap() {
+        assert_eq!(ints(BinOp::TruncDiv, -7, 2), Value::Int(-3));
+        assert_eq!(ints(BinOp::Div, -7, 2), Value::Float(-3.5));
         assert_eq!(ints(BinOp::Rem, 7, -3), Value::Int(1));
         assert_eq!(ints(BinOp::Rem, i64::MIN, -1), Value::Int(0));
-        assert_eq!(ints(BinOp::Div, i64::MIN, -1), Value::Null);
+        assert_eq!(ints(BinOp::TruncDiv, i64::MIN, -1), Value::Null);
         assert_eq!(ints(BinOp::Add, i64::MAX, 1), Value::Null);
         assert_eq!(ints(BinOp::Div, 1, 0), Value::Null);
         assert_eq!(ints(BinOp::Pow, 2, 63), Value::Null);

@@ -2,10 +2,10 @@
 
 use super::process::EmittingFunction;
 use super::remembered::RememberedItems;
-use super::{Definition, define};
+use super::{Definition, Rules, define};
 use crate::plan::{
-    Aggregate, AggregateCall, Body, Capture, ColumnSource, Expr, Join, Key, Layout, Node, NodeId, Op, Plan, Remember,
-    Sequence, SequenceEvent, SequenceSummary, Window,
+    Aggregate, AggregateCall, BinOp, Body, Builtin, Capture, ColumnSource, Expr, Join, Key, Layout, Node, NodeId, Op,
+    Plan, Remember, Sequence, SequenceEvent, SequenceSummary, Window,
 };
 use crate::value::{Type, Value};
 use std::cell::{Cell, RefCell};
@@ -31,6 +31,7 @@ pub(super) struct DefinedRecords {
 
 pub(super) struct Definitions<'p> {
     pub plan: &'p Plan,
+    pub rules: Rules,
     nodes: Vec<DefinedRecords>,
     functions: Vec<Cell<Option<Definition>>>,
 }
@@ -44,9 +45,9 @@ pub(super) fn any_of(definitions: impl IntoIterator<Item = Definition>) -> Defin
 }
 
 impl<'p> Definitions<'p> {
-    pub fn of(plan: &'p Plan) -> Definitions<'p> {
+    pub fn of(plan: &'p Plan, rules: Rules) -> Definitions<'p> {
         let functions = vec![Cell::new(None); plan.functions.len()];
-        let mut known = Definitions { plan, nodes: Vec::with_capacity(plan.nodes.len()), functions };
+        let mut known = Definitions { plan, rules, nodes: Vec::with_capacity(plan.nodes.len()), functions };
         for (number, node) in (0..).zip(&plan.nodes) {
             let mut records = known.output(number, node);
             let layout = known.layout(node);
@@ -107,11 +108,32 @@ impl<'p> Definitions<'p> {
             Expr::Local(slot) if let Some(index) = bound.borrow().iter().position(|param| param == slot) => {
                 Some(text(format!("parameter {index}")))
             }
+            _ if let Some(quotient) = self.truncated(part) => Some(self.resolved(quotient, leaves, bound)),
             Expr::CallFn(function, args) => Some(call(defined(self.function(*function)), args)),
             Expr::Lambda(params, body) if !params.is_empty() => Some(lambda(params, body)),
             Expr::Apply(params, body, args) => Some(call(lambda(params, body), args)),
             leaf => leaves(leaf).map(defined),
         })
+    }
+
+    /// Returns the division in `to_int(a / b)`. A stored program has it without the call.
+    fn truncated<'e>(&self, expr: &'e Expr) -> Option<&'e Expr> {
+        match (expr, self.rules) {
+            (Expr::Call(Builtin::ToInt, args), Rules::Current)
+                if let [Expr::Binary(BinOp::TruncDiv, ..)] = args[..] =>
+            {
+                args.first()
+            }
+            _ => None,
+        }
+    }
+
+    /// Returns the argument of a call without what ends a held value, which only selects the time that counts.
+    pub fn argument(&self, call: &AggregateCall) -> Option<Expr> {
+        let (Some((filter, value, _)), Rules::Current) = (call.held_parts(), self.rules) else {
+            return call.argument.clone();
+        };
+        Some(Expr::Array(filter.into_iter().chain([value]).cloned().collect()))
     }
 
     /// Returns a function and all that it may call.
@@ -134,22 +156,23 @@ impl<'p> Definitions<'p> {
 
     /// Defines a function without its name and those of its callees.
     pub fn function(&self, function: u32) -> Definition {
-        fn renumbered(part: &Expr, order: &[u32]) -> Option<Expr> {
-            let Expr::CallFn(callee, args) = part else { return None };
-            let args = args.iter().map(|arg| arg.map(&|part| renumbered(part, order)));
-            Some(Expr::CallFn(order.iter().position(|known| known == callee)? as u32, args.collect()))
-        }
         let known = &self.functions[function as usize];
         known.get().unwrap_or_else(|| {
             let order = self.callees(function);
             let bodies = order.iter().map(|callee| {
-                let callee = self.plan.functions[*callee as usize].map(&|part| renumbered(part, &order));
+                let callee = self.plan.functions[*callee as usize].map(&|part| self.renumbered(part, &order));
                 (Vec::from_iter(callee.params.into_iter().map(|(_, ty)| ty)), callee.ret, callee.body)
             });
             let definition = define!("function", Vec::from_iter(bodies));
             known.set(Some(definition));
             definition
         })
+    }
+
+    fn renumbered(&self, part: &Expr, order: &[u32]) -> Option<Expr> {
+        let inner = |expr: &Expr| expr.map(&|part| self.renumbered(part, order));
+        let Expr::CallFn(callee, args) = part else { return self.truncated(part).map(inner) };
+        Some(Expr::CallFn(order.iter().position(|known| known == callee)? as u32, args.iter().map(inner).collect()))
     }
 
     pub fn read(records: &DefinedRecords, leaf: &Expr) -> Option<Definition> {
@@ -189,7 +212,12 @@ impl<'p> Definitions<'p> {
             Op::Merge(branches) => {
                 let ports =
                     branches.iter().map(|branch| (self.input(node, branch.input as usize), &branch.columns[..]));
-                let records = self.union(node, &Vec::from_iter(ports));
+                let mut records = self.union(node, &Vec::from_iter(ports));
+                for (number, branch) in branches.iter().enumerate() {
+                    for mark in &branch.marks {
+                        records.columns[*mark as usize] = define!("through", records.columns[*mark as usize], number);
+                    }
+                }
                 let conditions = branches.iter().map(|of| self.all_over(node, of.input as usize, &of.condition));
                 DefinedRecords { conditions: define!(records.conditions, Vec::from_iter(conditions)), ..records }
             }
@@ -211,6 +239,7 @@ impl<'p> Definitions<'p> {
             Op::Filter(condition) | Op::ReleasedFilter(condition) => selected(self.over(node, 0, condition)),
             Op::Distinct { by, within, .. } => selected(define!("distinct", self.all_over(node, 0, by), within)),
             Op::Limit(count) => selected(define!("limit", count)),
+            Op::KeyedLimit { n, key } => selected(define!("limit", n, self.key(node, key))),
             Op::Project { items, .. } => DefinedRecords { columns: self.all_over(node, 0, items), ..passed() },
             Op::Window { window, key, aggregate, empty, .. } => {
                 let (bounds, limits) = self.window(node, window);
@@ -368,8 +397,8 @@ impl<'p> Definitions<'p> {
         let key = self.key(node, key);
         let leaves = |leaf: &Expr| match leaf {
             Expr::Aggregate(call) => {
-                let AggregateCall { function, argument } = &aggregate.calls[*call as usize];
-                Some(define!(kind, function, self.all_over(node, 0, argument)))
+                let call = &aggregate.calls[*call as usize];
+                Some(define!(kind, call.function, self.all_over(node, 0, &self.argument(call))))
             }
             Expr::Key(part) => key.get(*part as usize).copied(),
             Expr::Partition | Expr::WindowStart | Expr::WindowEnd | Expr::Revision | Expr::EventTime => {

@@ -3,10 +3,10 @@
 use super::definitions::{Definitions, steps};
 use super::needs::{self, FieldNeed, calls_of};
 use super::remembered::RememberedItems;
-use super::{Definition, HeldField, HeldValue, StateIdentity, define};
+use super::{Definition, HeldField, HeldValue, Rules, StateIdentity, define};
 use crate::describe::{ExprNames, input_layout};
 use crate::plan::{
-    Aggregate, ColumnSource, Expr, Join, LookupWait, Node, NodeId, Op, Plan, Reach, Remember, Sequence,
+    Aggregate, AggregateCall, ColumnSource, Expr, Join, LookupWait, Node, NodeId, Op, Plan, Reach, Remember, Sequence,
     SequenceSummary, Table, TableField, Window,
 };
 use std::collections::{BTreeMap, BTreeSet};
@@ -61,7 +61,31 @@ pub(super) fn identity(known: &Definitions, number: NodeId, needs: &[Vec<FieldNe
     let values = Vec::from_iter(identity.values.iter().map(|value| value.definition));
     let reaches = identity.values.iter().flat_map(|value| value.reach).map(|of| (of.duration, of.records, of.carries));
     identity.definition = define!(shape, results.conditions, results.sources, values, Vec::from_iter(reaches));
+    let gaps = Vec::from_iter(calls(&node.op).filter_map(|call| call.held_parts()?.2));
+    if !gaps.is_empty() && known.rules == Rules::Current {
+        identity.definition = define!(identity.definition, gaps);
+    }
     identity
+}
+
+fn calls(op: &Op) -> impl Iterator<Item = &AggregateCall> {
+    let (aggregated, trailing) = match op {
+        Op::Window { aggregate: Some(of), .. } | Op::AggregateRunning { aggregate: of, .. } => (&of.calls[..], &[][..]),
+        Op::Remember(remember) => (&[][..], &remember.trailing[..]),
+        _ => Default::default(),
+    };
+    aggregated.iter().chain(trailing.iter().map(|of| &of.call))
+}
+
+/// Returns another shape whose state a node can continue with: that of its window without `empty:`.
+pub(super) fn former_shape(known: &Definitions, number: NodeId) -> Option<Definition> {
+    match &known.node(number).op {
+        Op::Window { aggregate: Some(aggregate), allowed_lateness, empty: Some(_), .. } if aggregate.holds_values() => {
+            let own = define!(known.records(number).kind, false, allowed_lateness, None::<i64>, Some(true));
+            Some(define!(own, time(known, number)))
+        }
+        _ => None,
+    }
 }
 
 /// Defines the kind, event types, keys and window size of an operator, and whatever else the format of its state depends on.
@@ -84,6 +108,7 @@ fn own_shape(known: &Definitions, number: NodeId) -> Definition {
             define!(results, known.all_over(node, 0, table.key.iter().map(|part| &part.value)))
         }
         Op::Limit(count) => define!("limit", results, count),
+        Op::KeyedLimit { n, key } => define!("limit", results, n, known.key(node, key)),
         Op::Join(join) => {
             let sides = join.equalities.iter().flatten().map(|(_, value)| matches!(value, Expr::Column(_)));
             define!(results, join.kind, Vec::from_iter(sides))
@@ -135,7 +160,7 @@ fn add_accumulators(identity: &mut StateIdentity, known: &Definitions, node: &No
     let names = ExprNames { plan: known.plan, layout: input_layout(known.plan, node), aggregate: None, parts: None };
     let (calls, accumulators) = aggregate.accumulators();
     for call in calls {
-        let definition = define!(call.function.accumulator(), known.all_over(node, 0, &call.argument));
+        let definition = define!(call.function.accumulator(), known.all_over(node, 0, &known.argument(call)));
         identity.values.push(HeldValue { definition, text: names.aggregate_call(call), reach: None });
     }
     for (column, item) in known.layout(node).columns.iter().zip(&aggregate.items) {
@@ -157,8 +182,8 @@ fn remembered(known: &Definitions, node: &Node, remember: &Remember) -> Vec<Held
         values.push(HeldValue { definition, text: format!("prev({})", names.expr(argument)), reach: None });
     }
     for argument in remember.retained() {
-        let definition = define!("over", argument.as_ref().map(|argument| items.value(argument)));
         let calls = Vec::from_iter(remember.trailing.iter().filter(|of| of.call.argument == *argument));
+        let definition = define!("over", known.argument(&calls[0].call).map(|argument| items.value(&argument)));
         let text = Vec::from_iter(calls.iter().map(|call| names.trailing(call))).join(", ");
         values.push(HeldValue { definition, text, reach: Some(Reach::of(calls)) });
     }

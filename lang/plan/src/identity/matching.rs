@@ -107,7 +107,11 @@ impl StateMatch {
                 candidates.entry(likeness.key(&old[index])).or_default().push(index);
             }
             for (operator, heir) in new.iter().zip(&mut found.heirs).filter(|(_, heir)| heir.is_none()) {
-                let Some(candidates) = candidates.get_mut(&likeness.key(operator)) else { continue };
+                let mut key = likeness.key(operator);
+                if candidates.get(&key).is_none_or(Vec::is_empty) {
+                    key.0 = operator.former_shape.unwrap_or(key.0);
+                }
+                let Some(candidates) = candidates.get_mut(&key) else { continue };
                 for place in (0..candidates.len()).rev() {
                     let from = candidates[place];
                     match operator.state.inherit(from, &old[from].state) {

@@ -26,7 +26,7 @@ pub use frozen::table_definition;
 pub use matching::{Inheritance, MovedField, StateEdit, StateMatch};
 
 use crate::hash::hash128;
-use crate::plan::{NodeId, Plan, Reach};
+use crate::plan::{Expr, NodeId, Plan, Reach, Trailing};
 use definitions::Definitions;
 use frozen::IdPart;
 use needs::FieldNeed;
@@ -55,9 +55,7 @@ impl StableId {
     }
 }
 
-/// A hash of how something is computed from the input.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct Definition(pub u64);
+pub use crate::hash::Definition;
 
 /// Hashes a name and its parts.
 macro_rules! define {
@@ -141,6 +139,16 @@ pub struct OperatorIdentity {
     pub id: StableId,
     pub stream: Arc<str>,
     pub state: StateIdentity,
+    /// Another shape whose state it can continue with.
+    former_shape: Option<Definition>,
+}
+
+/// The rules by which a program was compiled, and by which its state is defined.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Rules {
+    Current,
+    /// See [`migrate`].
+    Earlier,
 }
 
 pub struct ProgramIdentity {
@@ -151,7 +159,11 @@ pub struct ProgramIdentity {
 
 impl ProgramIdentity {
     pub fn of(plan: &Plan) -> ProgramIdentity {
-        let definitions = Definitions::of(plan);
+        ProgramIdentity::by(plan, Rules::Current)
+    }
+
+    fn by(plan: &Plan, rules: Rules) -> ProgramIdentity {
+        let definitions = Definitions::of(plan, rules);
         let needs = needs::of_columns(plan);
         let mut operators = BTreeMap::new();
         let mut counts: HashMap<(Definition, u32), u32> = HashMap::new();
@@ -170,7 +182,10 @@ impl ProgramIdentity {
             let durations = Vec::from_iter(state.durations.iter().map(|(_, ns)| *ns));
             let fields = Vec::from_iter(state.fields.iter().map(|field| (field.part, &field.name, field.definition)));
             nodes.push(define!(results, id, state.definition, durations, fields));
-            operators.insert(number, OperatorIdentity { id, stream, state });
+            operators.insert(
+                number,
+                OperatorIdentity { id, stream, state, former_shape: held::former_shape(&definitions, number) },
+            );
         }
         nodes.sort_unstable();
         ProgramIdentity { id: StableId::of(&[&"program", &nodes]), operators }
@@ -179,6 +194,19 @@ impl ProgramIdentity {
 
 /// Returns the definition of what each node produces.
 pub fn result_definitions(plan: &Plan) -> Vec<Definition> {
-    let definitions = Definitions::of(plan);
+    let definitions = Definitions::of(plan, Rules::Current);
     (0..plan.nodes.len() as NodeId).map(|node| definitions.of_results(node)).collect()
+}
+
+pub(crate) fn column_definitions(plan: &Plan, node: NodeId) -> Vec<Definition> {
+    Definitions::of(plan, Rules::Current).records(node).columns.clone()
+}
+
+/// Defines what trailing aggregates retain. Their arguments are among these columns.
+pub(crate) fn range_definition(ranges: &[Trailing], columns: &[Definition]) -> Definition {
+    let range = |of: &Trailing| {
+        let argument = of.call.argument.iter().flat_map(Expr::columns).map(|column| columns[column as usize]);
+        define!(Vec::from_iter(argument), Reach::of([of]).duration, of.carries)
+    };
+    define!("ranges", Vec::from_iter(ranges.iter().map(range)))
 }

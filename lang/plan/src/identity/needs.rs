@@ -223,6 +223,7 @@ impl InputNeeds<'_> {
         }
         match &node.op {
             Op::Input(_) | Op::Timer { .. } | Op::View(_) | Op::Changes(_) | Op::Retype(_) | Op::Limit(_) => {}
+            Op::KeyedLimit { key, .. } => self.exprs(0, key.iter().map(|part| &part.value), Condition),
             Op::Merge(branches) => {
                 for branch in branches {
                     self.exprs(branch.input as usize, &branch.condition, Condition);

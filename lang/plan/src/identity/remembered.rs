@@ -5,7 +5,7 @@
 
 use super::definitions::{Definitions, any_of};
 use super::{Definition, define};
-use crate::plan::{AggregateCall, BinOp, ColumnSource, Expr, Node, Remember, UnOp};
+use crate::plan::{BinOp, ColumnSource, Expr, Node, Remember, UnOp};
 use crate::value::Type;
 use std::cell::Cell;
 
@@ -98,8 +98,8 @@ impl<'r, 'p> RememberedItems<'r, 'p> {
                 Some(define!("prev", argument(&self.remember.previous[index as usize])))
             }
             Expr::Of(_, index) => {
-                let AggregateCall { function, argument: value } = &self.remember.trailing[index as usize].call;
-                Some(define!("trailing", function, value.as_ref().map(argument)))
+                let call = &self.remember.trailing[index as usize].call;
+                Some(define!("trailing", call.function, self.known.argument(call).as_ref().map(argument)))
             }
             _ => Definitions::read(self.known.input(self.node, 0), leaf),
         }

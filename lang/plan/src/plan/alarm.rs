@@ -1,6 +1,7 @@
 //! `.alarm`: one alarm per key, with acknowledgement and shelving.
 
-use super::{ColumnSources, Expr, InputId, Key, Node, NodeId, Op, Plan, TimeDependence};
+use super::{ColumnSources, Expr, InputId, Key, Node, NodeId, Op, Plan, TimeDependence, Trailing};
+use crate::hash::Definition;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
@@ -19,8 +20,25 @@ pub struct Alarm {
     pub commands: Option<AlarmCommandFields>,
     #[serde(default, skip_serializing_if = "AlarmRecord::is_latest")]
     pub record: AlarmRecord,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub checks: Option<AlarmChecks>,
     /// [`ColumnSource::Item`](super::ColumnSource::Item) indexes [`Alarm::FIELDS`].
     pub columns: ColumnSources,
+}
+
+/// How time alone changes the conditions. They are then evaluated again for the record that the key emits.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct AlarmChecks {
+    /// The trailing aggregates that the conditions depend on. Their arguments are columns of the input.
+    pub ranges: Vec<Trailing>,
+    /// The columns of the input that are computed from them, as [`Expr::Of`] in [`Remember::TRAILING`](super::Remember).
+    pub columns: Vec<(u32, Expr)>,
+    /// The other columns that the conditions depend on. A record without any of them decides nothing.
+    pub fields: Vec<u32>,
+    /// If a condition reads the calendar, it can change at the multiples of this many ns.
+    pub interval: Option<i64>,
+    /// Identifies the ranges across edits.
+    pub definition: Definition,
 }
 
 /// The record of its key that an alarm emits.

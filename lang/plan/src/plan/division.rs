@@ -16,7 +16,7 @@ impl Plan {
         match &node.op {
             Op::Distinct { per_window, forgets, .. } => !per_window && !forgets,
             Op::Remember(remember) => !remember.key.is_empty(),
-            Op::AggregateRunning { key, .. } => !key.is_empty(),
+            Op::AggregateRunning { key, .. } | Op::KeyedLimit { key, .. } => !key.is_empty(),
             Op::Window { .. } | Op::Sequence(_) | Op::Join(_) | Op::Alarm(_) => {
                 matches!(node.op.properties().distribution, Distribution::ByKey(_))
             }
@@ -211,6 +211,7 @@ impl Plan {
                 | Op::ReleasedFilter(_)
                 | Op::Distinct { .. }
                 | Op::Limit(_)
+                | Op::KeyedLimit { .. }
                 | Op::Print(_)
                 | Op::Log { .. }
                 | Op::Alert { .. }

@@ -15,7 +15,9 @@ pub enum BinOp {
     Add,
     Sub,
     Mul,
-    Div,
+    /// The division in `to_int(a / b)`. The quotient of two ints is an int.
+    #[serde(rename = "Div")]
+    TruncDiv,
     Rem,
     Pow,
     BitOr,
@@ -23,6 +25,9 @@ pub enum BinOp {
     BitAnd,
     Shl,
     Shr,
+    /// The quotient of two numbers is a float.
+    #[serde(rename = "Quotient")]
+    Div,
 }
 
 impl BinOp {
@@ -38,7 +43,7 @@ impl BinOp {
             BinOp::Add => "+",
             BinOp::Sub => "-",
             BinOp::Mul => "*",
-            BinOp::Div => "/",
+            BinOp::Div | BinOp::TruncDiv => "/",
             BinOp::Rem => "%",
             BinOp::Pow => "**",
             BinOp::BitOr => "|",

@@ -92,6 +92,9 @@ pub enum Op {
         /// Whether to evict the oldest value at the size limit instead of failing the pipeline.
         #[serde(default)]
         forgets: bool,
+        /// How many of the last values are the keys of a `.partition_by`.
+        #[serde(default)]
+        keys: usize,
     },
     /// `limit(n)`, `first()`.
     Limit(u64),
@@ -171,6 +174,11 @@ pub enum Op {
     },
     Score(Score),
     Alarm(Box<Alarm>),
+    /// `limit(n)` or `first()` after a `.partition_by`.
+    KeyedLimit {
+        n: u64,
+        key: Vec<Key>,
+    },
 }
 
 /// A part of the topic template of a sink.
@@ -346,7 +354,7 @@ impl Op {
             Op::AggregateRunning { key, .. } => {
                 (Kind::Aggregate, Records, PartitionKey::Fields(key).distribution(), Timeless, Direct, OfRecord)
             }
-            Op::Distinct { by, within, per_window, corrected, forgets } => {
+            Op::Distinct { by, within, per_window, corrected, forgets, .. } => {
                 let time = if within.or(*corrected).is_some() { Expires } else { Timeless };
                 let (state, distribution) = if *per_window {
                     // It only compares records that are released together.
@@ -360,6 +368,9 @@ impl Op {
                 (Kind::Distinct, state, distribution, time, Direct, OfInput)
             }
             Op::Limit(_) => (Kind::Limit, Records, Single, Timeless, Direct, OfInput),
+            Op::KeyedLimit { key, .. } => {
+                (Kind::Limit, Records, PartitionKey::Fields(key).distribution(), Timeless, Direct, OfInput)
+            }
             Op::Process { .. } => (Kind::Process, Stateless, Anywhere, Timeless, Numbered, OfRecord),
             Op::Print(_) | Op::Log { .. } => (Kind::Log, Stateless, Anywhere, Timeless, Direct, OfInput),
             Op::Alert { .. } | Op::Send { .. } | Op::Emit => {

@@ -1,6 +1,6 @@
 //! Counts, contiguity and groups of the steps of a sequence.
 
-use super::{Element, SelectionStrategy, Sequence};
+use super::{Element, SelectionStrategy, Sequence, SequenceEvent};
 use serde::{Deserialize, Serialize};
 use std::ops::Range;
 
@@ -78,6 +78,23 @@ impl Sequence {
     /// Returns whether runs can fork.
     pub fn forks(&self) -> bool {
         self.uses(SelectionStrategy::Any) || self.branches()
+    }
+
+    /// If an element tries its next event when a `.during` after it fails, returns the last of those absences.
+    pub fn retried_until(&self, alternative: usize, element: usize) -> Option<usize> {
+        let elements = &self.alternatives[alternative];
+        let is_plain = |event: &SequenceEvent| {
+            event.min == 1 && !event.many && event.rules.follows.unwrap_or(self.mode) == SelectionStrategy::Next
+        };
+        let is_single = matches!(elements[element], Element::Event(_) | Element::Or(_))
+            && elements[element].events().iter().all(is_plain);
+        let absences = (element + 1..elements.len()).take_while(|at| matches!(elements[*at], Element::Absence(_)));
+        let last = absences.filter(|at| is_single && elements[*at].during().is_some()).last()?;
+        let is_grouped =
+            self.groups_of(alternative).any(|(_, group)| group.elements.start <= last && element < group.elements.end);
+        // Every event of the first step has a run of its own.
+        let is_first = element == self.leading_absences(alternative);
+        (!is_first && !is_grouped && !self.forks() && self.summary.is_none()).then_some(last)
     }
 
     /// The limit on open runs per key, where the program sets none and time does not bound them.
@@ -158,7 +175,7 @@ impl Sequence {
 
 impl Element {
     /// Returns the events that it captures or guards against.
-    pub fn events(&self) -> &[super::SequenceEvent] {
+    pub fn events(&self) -> &[SequenceEvent] {
         match self {
             Element::Event(event) | Element::Absence(event) => std::slice::from_ref(event),
             Element::And(events) | Element::Or(events) => events,

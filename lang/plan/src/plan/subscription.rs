@@ -235,6 +235,8 @@ pub enum MessageProperty {
     BrokerTime,
     /// The bytes of the key as hexadecimal digits.
     KeyHex,
+    /// Whether the record has this field with the value null, rather than lacking it.
+    SentNull(Arc<str>),
 }
 
 impl MessageProperty {

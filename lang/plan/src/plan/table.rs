@@ -265,6 +265,18 @@ impl Op {
         }
     }
 
+    pub(crate) fn column_sources_mut(&mut self) -> Option<&mut ColumnSources> {
+        match self {
+            Op::Lookup(Lookup { columns, .. })
+            | Op::Changes(Changes { columns, .. })
+            | Op::Remember(Remember { columns, .. })
+            | Op::Score(Score { columns, .. })
+            | Op::Enrich(Enrich { columns, .. }) => Some(columns),
+            Op::Alarm(alarm) => Some(&mut alarm.columns),
+            _ => None,
+        }
+    }
+
     /// Returns the column of the first input that such an operator passes through as `column`.
     pub fn passed_column(&self, column: u32) -> Option<u32> {
         match self.column_sources()?.sources.get(column as usize)? {

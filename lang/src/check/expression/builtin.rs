@@ -445,6 +445,11 @@ impl Signature {
             }
             Returns::Int => Type::Int,
             Returns::Any => Type::Any,
+            Returns::Float if self.builtin == Builtin::Avg => match element(first) {
+                Type::Duration => Type::Duration,
+                Type::Any => Type::Any,
+                _ => Type::Float,
+            },
             Returns::Float => Type::Float,
             Returns::Str => Type::Str,
             Returns::Time => Type::Time,

@@ -10,9 +10,10 @@ use crate::check::scope::{Resolution, Scope, TypedExpr};
 use crate::check::types;
 use crate::diagnostic::Diagnostic;
 use crate::plan::MessageProperty;
-use crate::plan::{AggregateFn, Builtin, Expr};
+use crate::plan::{AggregateFn, BinOp, Builtin, Expr};
 use crate::span::Span;
 use crate::value::Type;
+use indexmap::IndexMap;
 use std::sync::Arc;
 
 /// Functions from other dialects that are recognized but unsupported (E0902).
@@ -38,6 +39,14 @@ pub fn misplaced_trailing(name: &Ident, args: &[Arg]) -> Option<Diagnostic> {
     AggregateFn::named(&name.name)?;
     let problem = Diagnostic::new("E0304", over.span, format!("{} takes over: only inside .remember", name.name));
     Some(problem.help(format!("write .partition_by(key) .remember(x: {}(…, over: …)) and use x after it", name.name)))
+}
+
+#[derive(Default)]
+pub struct ProcessCall {
+    pub function: u32,
+    pub args: Vec<Expr>,
+    /// The emitted fields whose types are known.
+    pub fields: IndexMap<Arc<str>, Type>,
 }
 
 impl Expressions<'_> {
@@ -244,7 +253,11 @@ impl Expressions<'_> {
             self.report(problem.help(format!("write `.process({}(…))`", name.name)));
         }
         match self.user_call(name, receiver, args, scope, false) {
-            Some((id, args, ty)) => TypedExpr { expr: Expr::CallFn(id, args), ty },
+            Some((id, args, ty)) => {
+                let (args, types): (Vec<Expr>, Vec<Type>) = args.into_iter().map(|arg| (arg.expr, arg.ty)).unzip();
+                self.follow_call(&name.name, &types);
+                TypedExpr { expr: Expr::CallFn(id, args), ty }
+            }
             None => self.error_expr(),
         }
     }
@@ -260,8 +273,8 @@ impl Expressions<'_> {
         }
     }
 
-    /// Checks the call in `.process(f(args))` and returns the function index and the arguments.
-    pub fn process_call(&mut self, expr: &AstExpr, scope: &mut dyn Scope) -> Option<(u32, Vec<Expr>)> {
+    /// Checks the call in `.process(f(args))`.
+    pub fn process_call(&mut self, expr: &AstExpr, scope: &mut dyn Scope) -> Option<ProcessCall> {
         let (name, args) = match &expr.kind {
             ExprKind::Call(name, args) if self.is_user_function(&name.name) => (name, args),
             _ => {
@@ -278,7 +291,13 @@ impl Expressions<'_> {
                 return None;
             }
         };
-        self.user_call(name, None, args, scope, true).map(|(id, args, _)| (id, args))
+        let (function, args, _) = self.user_call(name, None, args, scope, true)?;
+        let (args, types): (Vec<Expr>, Vec<Type>) = args.into_iter().map(|arg| (arg.expr, arg.ty)).unzip();
+        let mut fields = self.emitted_fields(&name.name, &types);
+        if !fields.is_empty() && self.has_v5_rules() {
+            fields.clear();
+        }
+        Some(ProcessCall { function, args, fields })
     }
 
     /// Returns the function index, the arguments in parameter order and the return type. `in_process` is true if
@@ -290,7 +309,7 @@ impl Expressions<'_> {
         args: &[Arg],
         scope: &mut dyn Scope,
         in_process: bool,
-    ) -> Option<(u32, Vec<Expr>, Type)> {
+    ) -> Option<(u32, Vec<TypedExpr>, Type)> {
         let (id, function) = self.signature_of(&name.name)?;
         let params = &function.params;
         let names: Vec<&str> = params.iter().map(|(name, _)| &**name).collect();
@@ -301,18 +320,26 @@ impl Expressions<'_> {
         for arg in &bound.unbound {
             self.check_loosely(&arg.value, scope);
         }
-        let mut values: Vec<Expr> = Vec::new();
+        let mut values = Vec::new();
         let checked = receiver.into_iter().map(Some).take(all).chain(vec![None; all.saturating_sub(given)]);
         for (((param, ty), arg), receiver) in params.iter().zip(&bound.args).zip(checked) {
             let value = match (receiver, arg) {
                 (Some(receiver), _) => receiver,
-                (None, Some(arg)) => self.check(&arg.value, scope),
+                (None, Some(arg)) => {
+                    let written = self.declared.function(&name.name).and_then(|of| of.ast.params.get(values.len()));
+                    match (ty, written) {
+                        (Type::Int, _) => self.quotients.need_integer(arg.value.span, "an int parameter"),
+                        (Type::Any, Some(written)) => self.quotients.assign(written.name.span, arg.value.span),
+                        _ => {}
+                    }
+                    self.check(&arg.value, scope)
+                }
                 (None, None) => continue,
             };
             if !types::converts(&value.ty, ty) {
                 self.wrong_argument(name, param, &types::name(ty), &value.ty);
             }
-            values.push(value.expr);
+            values.push(value);
         }
         if !bound.ok {
             return None;
@@ -322,16 +349,20 @@ impl Expressions<'_> {
     }
 
     /// Returns the record fields that the callee reads. Inside a function, they come from the caller's record.
-    fn record_fields(&mut self, callee: &Ident, id: u32, scope: &mut dyn Scope, in_process: bool) -> Option<Vec<Expr>> {
+    fn record_fields(
+        &mut self,
+        callee: &Ident,
+        id: u32,
+        scope: &mut dyn Scope,
+        in_process: bool,
+    ) -> Option<Vec<TypedExpr>> {
         let fields = self.declared.record_fields(id as usize);
         self.charge_inlining(callee, fields.iter().map(|field| field.name.len() as u64 + 1).sum())?;
         let mut values = Vec::with_capacity(fields.len());
         for Ident { name, span } in fields {
             values.push(match self.frame.record_fields.get(name) {
-                Some(slot) => Expr::Local(*slot),
-                None if in_process => {
-                    self.check(&AstExpr { kind: ExprKind::Name(name.clone()), span: *span }, scope).expr
-                }
+                Some(local) => local.clone(),
+                None if in_process => self.check(&AstExpr { kind: ExprKind::Name(name.clone()), span: *span }, scope),
                 None => {
                     let message = format!(
                         "{} reads the record field {name}, which is only available when .process calls it",
@@ -434,7 +465,21 @@ impl Expressions<'_> {
         }
         let error_count = self.error_count();
         let mut values: Vec<TypedExpr> = receiver.into_iter().collect();
-        for arg in args {
+        if let (Builtin::ToInt, [], [arg]) = (signature.builtin, &values[..], args)
+            && let ExprKind::Binary(BinOp::Div, symbol, a, b) = &arg.value.kind
+        {
+            let quotient = self.integer_quotient(*symbol, a, b, scope);
+            if self.omits_repair() && matches!(quotient.ty, Type::Int | Type::Any) {
+                return quotient;
+            }
+            values.push(quotient);
+        }
+        for (arg, (_, ask)) in
+            args.iter().zip(signature.parameters().skip(found - args.len())).take(found - values.len())
+        {
+            if matches!(ask, ArgType::Int | ArgType::IntOrStr | ArgType::StrOrInt | ArgType::Group) {
+                self.quotients.need_integer(arg.value.span, "an int parameter");
+            }
             values.push(self.check(&arg.value, scope));
         }
         for (value, (param, ask)) in values.iter().zip(signature.parameters()) {
@@ -449,6 +494,7 @@ impl Expressions<'_> {
         let arg_types: Vec<Type> = values.iter().map(|value| value.ty.clone()).collect();
         match signature.result(&arg_types) {
             Ok(ty) => {
+                let ty = self.groups_type(signature.builtin, &values).unwrap_or(ty);
                 let expr = Expr::Call(signature.builtin, values.into_iter().map(|value| value.expr).collect());
                 self.folded(TypedExpr { expr, ty })
             }

@@ -115,6 +115,7 @@ impl Expressions<'_> {
             Constant::Other => None,
         };
         if accepted.is_none() {
+            self.quotients.need_integer(expr.span, "a count");
             self.report_invalid_argument(name, what, help, expr.span);
         }
         accepted

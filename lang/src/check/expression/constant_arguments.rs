@@ -9,8 +9,8 @@ use crate::eval::builtin::times::{self, CALENDAR_UNITS};
 use crate::eval::builtin::unpack::BinaryLayout;
 use crate::plan::{Builtin, Expr};
 use crate::span::Span;
-use crate::value::Value;
 use crate::value::text::to_text;
+use crate::value::{Type, Value};
 use jiff::tz::TimeZone;
 use regex::Regex;
 use std::sync::Arc;
@@ -64,8 +64,9 @@ impl Expressions<'_> {
                     }
                     (Ok(regex), Some(Value::Str(by))) if function == ReplaceMatches => {
                         patterns::unknown_group(&regex, by).map(|name| {
-                            let message = format!("there is no group {name}, so the reference is replaced by nothing");
-                            Diagnostic::new("W0303", spans[2], message)
+                            let message =
+                                format!("there is no group {name}, so the reference would be replaced by nothing");
+                            Diagnostic::new("E0807", spans[2], message)
                                 .help("write ${name} if text follows the name, and $$ for a dollar sign")
                         })
                     }
@@ -76,7 +77,8 @@ impl Expressions<'_> {
                 Some(invalid(1, format!("the pattern is longer than {WILDCARD_BYTES} bytes"), "use matches"))
             }
             (FormatTime, Some(format)) if !format.contains('%') => Some(
-                Diagnostic::new("W0303", spans[1], "the format has no %, so it is returned unchanged").help(STRFTIME),
+                Diagnostic::new("E0807", spans[1], "the format has no %, so it would be returned unchanged")
+                    .help(STRFTIME),
             ),
             (FormatTime, Some(format)) => times::format_time(0, format, TimeZone::UTC)
                 .err()
@@ -111,6 +113,18 @@ impl Expressions<'_> {
         if let Some(problem) = problem {
             self.report(problem);
         }
+    }
+
+    /// Returns the type of `captures`, whose fields are the groups of its pattern.
+    pub(super) fn groups_type(&mut self, function: Builtin, args: &[TypedExpr]) -> Option<Type> {
+        let (Builtin::Captures, [_, TypedExpr { expr: Expr::Const(Value::Str(pattern)), .. }]) = (function, args)
+        else {
+            return None;
+        };
+        let regex = self.regex(pattern).ok()?;
+        let groups = regex.capture_names().enumerate().skip(1);
+        let fields = groups.map(|(index, name)| (name.map_or_else(|| index.to_string().into(), Arc::from), Type::Str));
+        (!self.has_v5_rules()).then(|| Type::Record("the match".into(), Arc::new(fields.collect())))
     }
 
     /// Compiles each distinct pattern once, and charges its size to the program's budget.

@@ -4,9 +4,10 @@
 
 use super::Expressions;
 use crate::check::scope::TypedExpr;
+use crate::eval::access::{RANGE_LEN, range_len};
 use crate::eval::interpreter::{EmptyRecord, Evaluator};
 use crate::plan::Expr;
-use crate::value::Value;
+use crate::value::{Value, range};
 
 /// The maximum size of a folded constant, counting elements and string bytes.
 const MAX_FOLDED_SIZE: usize = 16 << 10;
@@ -14,15 +15,23 @@ const MAX_FOLDED_SIZE: usize = 16 << 10;
 impl Expressions<'_> {
     /// Folds `typed` to a constant if all its operands are constants.
     pub(super) fn folded(&mut self, typed: TypedExpr) -> TypedExpr {
-        if !is_foldable(&typed.expr) {
+        let tests_range = matches!(&typed.expr, Expr::In(value, range)
+            if matches!((&**value, &**range), (Expr::Const(_), Expr::Range(..))) && is_foldable(range));
+        let can_fold = is_foldable(&typed.expr) || tests_range && !self.has_v5_rules();
+        if !can_fold || is_long_range(&typed.expr) {
             return typed;
         }
         let mut evaluator = Evaluator::new([]).with_steps(self.folding_steps);
         let (value, steps) = evaluator.eval_counted(&typed.expr, &EmptyRecord);
-        self.folding_steps = steps;
-        // A range that is too long to materialize is still valid after `in`.
-        let is_long_range = matches!(typed.expr, Expr::Range(..)) && value == Value::Null;
-        let is_constant = !evaluator.limit_hit() && !is_long_range && is_within(&value, MAX_FOLDED_SIZE);
+        // One value beyond a limit does not end all folding.
+        self.folding_steps = if evaluator.limit_hit() { self.folding_steps / 2 } else { steps };
+        // A literal is no larger than its elements, which the plan would have otherwise.
+        let is_literal = matches!(typed.expr, Expr::Array(_) | Expr::Map(_));
+        // A range without elements is still valid after `in`.
+        let is_range = matches!(typed.expr, Expr::Range(..)) && value == Value::Null;
+        let is_constant = !is_range
+            && (!evaluator.limit_hit() || self.has_v5_rules())
+            && (is_within(&value, MAX_FOLDED_SIZE) || is_literal && !self.has_v5_rules());
         if is_constant { TypedExpr { expr: Expr::Const(value), ty: typed.ty } } else { typed }
     }
 
@@ -34,6 +43,13 @@ impl Expressions<'_> {
         self.constant_steps = steps;
         (steps > 0).then_some(value)
     }
+}
+
+/// Returns whether this is a constant range that is too long for an array. It is still valid after `in`.
+pub(in crate::check) fn is_long_range(expr: &Expr) -> bool {
+    let Expr::Range(included, from, to) = expr else { return false };
+    let (Expr::Const(from), Expr::Const(to)) = (&**from, &**to) else { return false };
+    range(from, to, *included).is_some_and(|range| range_len(&range) > RANGE_LEN)
 }
 
 /// Returns whether `expr` can be folded. User function calls cannot, because exceeded limits must be reported at run

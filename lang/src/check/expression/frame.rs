@@ -4,6 +4,7 @@
 //! call sites, after its parameters have gone out of scope.
 
 use crate::ast::Ident;
+use crate::check::scope::TypedExpr;
 use crate::plan::Body;
 use crate::span::Span;
 use crate::value::{Type, Value};
@@ -24,8 +25,8 @@ pub struct Frame {
     pub(in crate::check) emits: bool,
     /// The first `emit` of each set of fields, which are sorted.
     pub(in crate::check) emitted: HashMap<Vec<Arc<str>>, EmittedShape>,
-    /// The slots of the record's fields, in a function that `.process` calls.
-    pub(in crate::check) record_fields: HashMap<Arc<str>, u32>,
+    /// The locals with the record's fields, in a function that `.process` calls.
+    pub(in crate::check) record_fields: HashMap<Arc<str>, TypedExpr>,
     /// The function's name and declared return type, for checking `return`. `None` in a lambda.
     pub(in crate::check) result: Option<(Ident, Type)>,
 }

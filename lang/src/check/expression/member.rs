@@ -67,6 +67,7 @@ impl Expressions<'_> {
         index: &AstExpr,
         scope: &mut dyn Scope,
     ) -> Resolution {
+        self.quotients.need_integer(index.span, "an index");
         if let Resolution::Object(object) = left {
             match scope.index(object, index, self) {
                 Resolution::Unknown => {}
@@ -92,6 +93,9 @@ impl Expressions<'_> {
         to: Option<&AstExpr>,
         scope: &mut dyn Scope,
     ) -> TypedExpr {
+        for bound in from.into_iter().chain(to) {
+            self.quotients.need_integer(bound.span, "an index");
+        }
         let mut bound = |bound: Option<&AstExpr>| bound.map(|bound| self.check(bound, scope));
         let from = bound(from);
         let to = bound(to);

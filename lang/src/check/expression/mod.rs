@@ -8,6 +8,7 @@ mod builtin;
 mod call;
 mod constant;
 mod constant_arguments;
+mod emitted;
 mod fold;
 mod frame;
 mod lambda;
@@ -22,20 +23,22 @@ pub(super) use builtin::signatures;
 pub use arguments::{BoundArgs, Parameters};
 pub(super) use builtin::is_function;
 pub use builtin::names as function_names;
-pub use call::{earlier_value_help, misplaced_trailing};
+pub use call::{ProcessCall, earlier_value_help, misplaced_trailing};
 pub use constant::Constant;
-pub(super) use fold::is_within;
+pub(super) use fold::{is_long_range, is_within};
 pub use frame::Frame;
 pub(super) use frame::{EmittedShape, Local, Reassignment};
+pub use quotients::IntegerQuotients;
 
 use super::connector::KnownConnectors;
 use super::declared::{Declarations, FnType};
 use super::name_log::NameMeaning;
 use super::problems::Problems;
+use super::rules::{ChangedRules, Rules};
 use super::scope::{Resolution, Scope, TypedExpr};
 use super::types;
 use crate::ast::{AstExpr, ExprKind, TypeExpr};
-use crate::diagnostic::{Diagnostic, Severity};
+use crate::diagnostic::Diagnostic;
 use crate::limits::{CONSTANT_STEPS, PROGRAM_REGEX_BYTES};
 use crate::plan::{self, Expr};
 use crate::render::SourceText;
@@ -85,7 +88,14 @@ pub struct Expressions<'a> {
     regexes: HashMap<Arc<str>, Result<regex::Regex, String>>,
     /// The remaining budget for compiled regular expressions.
     regex_bytes: usize,
-    numbers: quotients::NumberKinds,
+    /// The globals that are ranges, which contain more than the elements of their values.
+    pub(super) ranges: HashMap<Arc<str>, Expr>,
+    /// How often a global has been read.
+    pub(super) constants_read: u64,
+    pub(super) quotients: quotients::QuotientFlow,
+    emitted: emitted::EmittedTypes,
+    pub(super) rules: Rules,
+    pub(super) changed_rules: ChangedRules,
 }
 
 /// The output of [`Expressions`].
@@ -106,6 +116,17 @@ impl<'a> Expressions<'a> {
         known: KnownConnectors<'a>,
         problems: Problems,
     ) -> Self {
+        Expressions::with_rules(declared, sources, known, problems, Rules::Current, IntegerQuotients::new())
+    }
+
+    pub(super) fn with_rules(
+        declared: &'a Declarations<'a>,
+        sources: &'a [SourceText],
+        known: KnownConnectors<'a>,
+        problems: Problems,
+        rules: Rules,
+        truncated: IntegerQuotients,
+    ) -> Self {
         let mut expressions = Expressions {
             declared,
             problems,
@@ -123,7 +144,12 @@ impl<'a> Expressions<'a> {
             regexes: HashMap::new(),
             regex_bytes: PROGRAM_REGEX_BYTES,
             folding_steps: CONSTANT_STEPS,
-            numbers: quotients::NumberKinds::default(),
+            ranges: HashMap::new(),
+            constants_read: 0,
+            quotients: quotients::QuotientFlow::new(truncated),
+            emitted: emitted::EmittedTypes::default(),
+            rules,
+            changed_rules: ChangedRules::default(),
         };
         expressions.lower_functions_and_globals();
         expressions.lower_connectors();
@@ -136,8 +162,7 @@ impl<'a> Expressions<'a> {
     }
 
     /// Returns the functions, connectors and diagnostics. Call after the last expression has been checked.
-    pub fn finish(mut self) -> Checked {
-        self.warn_on_ratios();
+    pub fn finish(self) -> Checked {
         Checked { functions: self.functions, connectors: self.connectors, problems: self.problems }
     }
 
@@ -162,7 +187,7 @@ impl<'a> Expressions<'a> {
             }
             _ => problem,
         };
-        if problem.severity == Severity::Error {
+        if problem.is_fatal() {
             self.error_count += 1;
         }
         self.problems.report(problem);
@@ -259,7 +284,7 @@ impl<'a> Expressions<'a> {
         };
         loop {
             if let Resolution::Value(typed) = &found {
-                self.classify_number(leaf, &typed.ty);
+                self.trace_quotients(leaf, &typed.ty);
             }
             let Some(link) = links.pop() else { return found };
             found = self.link(link, found, scope);
@@ -296,7 +321,6 @@ impl<'a> Expressions<'a> {
             }
             ExprKind::In(negated, symbol, a, b) => {
                 let left = self.value_of(left, a, scope);
-                self.warn_on_float_in_range(*negated, a, &left.ty, b);
                 self.contained(*negated, *symbol, left, b, scope)
             }
             ExprKind::IsNull(negated, _, a) => {

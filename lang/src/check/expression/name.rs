@@ -9,7 +9,7 @@ use crate::diagnostic::Diagnostic;
 use crate::field_name;
 use crate::plan::Expr;
 use crate::span::Span;
-use crate::value::Type;
+use crate::value::Value;
 use std::sync::Arc;
 
 /// The maximum number of names listed when none is similar to the unknown name.
@@ -45,12 +45,16 @@ impl Expressions<'_> {
             found => return (NameMeaning::Field, found),
         }
         let global = match self.globals.get(&name.name) {
+            Some(Global::Value(Value::Null, ty)) if let Some(range) = self.ranges.get(&name.name) => {
+                Some(TypedExpr { expr: range.clone(), ty: ty.clone() })
+            }
             Some(Global::Value(value, ty)) => Some(TypedExpr { expr: Expr::Const(value.clone()), ty: ty.clone() }),
             Some(Global::Lambda(..)) => Some(self.function_as_value(name)),
             Some(Global::Invalid) => Some(self.error_expr()),
             None => None,
         };
         if let Some(global) = global {
+            self.constants_read += 1;
             return (NameMeaning::Global, Resolution::Value(global));
         }
         match scope.open_field(name, self) {
@@ -60,9 +64,7 @@ impl Expressions<'_> {
         if self.declared.function(&name.name).is_some() {
             return (NameMeaning::Global, Resolution::Value(self.function_as_value(name)));
         }
-        let record_field = self.frame.record_fields.get(&name.name).map(|slot| Expr::Local(*slot));
-        let value =
-            record_field.map_or_else(|| self.unknown_name(name, scope), |expr| TypedExpr { expr, ty: Type::Any });
+        let value = self.frame.record_fields.get(&name.name).cloned().unwrap_or_else(|| self.unknown_name(name, scope));
         (NameMeaning::Field, Resolution::Value(value))
     }
 

@@ -15,6 +15,9 @@ use std::sync::Arc;
 impl Expressions<'_> {
     /// `op operand`
     pub(super) fn unary(&mut self, op: UnOp, symbol: Span, operand: &AstExpr, scope: &mut dyn Scope) -> TypedExpr {
+        if op == UnOp::BitNot {
+            self.quotients.need_integer(operand.span, "a set of bits");
+        }
         let operand = self.check(operand, scope);
         let Some(ty) = unary_type(op, &operand.ty) else {
             let name = match op {
@@ -49,7 +52,38 @@ impl Expressions<'_> {
                 return self.null_test(op == BinOp::Ne, right);
             }
         }
+        let operands = [left_ast.span, right.span];
         let right = self.check(right, scope);
+        let op = match op {
+            BinOp::Div if self.has_v5_rules() => BinOp::TruncDiv,
+            BinOp::Div if may_be_ints(&left, &right) => self.integer_division(symbol, operands[0], operands[1]),
+            BinOp::Rem | BinOp::BitOr | BinOp::BitXor | BinOp::BitAnd | BinOp::Shl | BinOp::Shr => {
+                let what = if op == BinOp::Rem { "an operand of `%`" } else { "a set of bits" };
+                for operand in operands {
+                    self.quotients.need_integer(operand, what);
+                }
+                op
+            }
+            _ => op,
+        };
+        self.apply(op, symbol, left, right)
+    }
+
+    /// Checks the `a / b` of `to_int(a / b)`, which is exact for any two ints.
+    pub(super) fn integer_quotient(
+        &mut self,
+        symbol: Span,
+        a: &AstExpr,
+        b: &AstExpr,
+        scope: &mut dyn Scope,
+    ) -> TypedExpr {
+        let left = self.check(a, scope);
+        let right = self.check(b, scope);
+        let is_exact = self.has_v5_rules() || may_be_ints(&left, &right);
+        self.apply(if is_exact { BinOp::TruncDiv } else { BinOp::Div }, symbol, left, right)
+    }
+
+    fn apply(&mut self, op: BinOp, symbol: Span, left: TypedExpr, right: TypedExpr) -> TypedExpr {
         let Some(ty) = binary_type(op, &left.ty, &right.ty) else {
             self.not_applicable(symbol, op.symbol(), &left.ty, &right.ty);
             return self.error_expr();
@@ -94,7 +128,18 @@ impl Expressions<'_> {
         right: &AstExpr,
         scope: &mut dyn Scope,
     ) -> TypedExpr {
-        let right = self.check(right, scope);
+        let right = match &right.kind {
+            ExprKind::Range(inclusive, symbol, from, to) if !self.has_v5_rules() => {
+                self.range_of(&[Type::Int, Type::Float], *inclusive, *symbol, [from, to], scope)
+            }
+            ExprKind::Name(name) if let Some(range) = self.ranges.get(name).cloned() => {
+                match self.check(right, scope) {
+                    TypedExpr { expr: Expr::Const(_), ty } if !self.has_v5_rules() => TypedExpr { expr: range, ty },
+                    other => other,
+                }
+            }
+            _ => self.check(right, scope),
+        };
         if !may_contain(&right.ty, &left.ty) {
             self.not_applicable(symbol, if negated { "not in" } else { "in" }, &left.ty, &right.ty);
             return self.error_expr();
@@ -102,23 +147,6 @@ impl Expressions<'_> {
         let expr = Expr::In(Box::new(left.expr), Box::new(right.expr));
         let test = self.folded(TypedExpr { expr, ty: Type::Bool });
         if negated { self.folded(negation(test)) } else { test }
-    }
-
-    /// W0306: a range contains only integers.
-    pub(super) fn warn_on_float_in_range(&mut self, negated: bool, value: &AstExpr, ty: &Type, range: &AstExpr) {
-        let (Type::Float, ExprKind::Range(inclusive, _, from, to)) = (ty, &range.kind) else { return };
-        if matches!(value.kind, ExprKind::Float(_)) {
-            return;
-        }
-        let [value, from, to] = [value, from, to].map(|expr| self.quoted(expr.span));
-        let test = match (negated, inclusive) {
-            (false, true) => format!("{value} >= {from} and {value} <= {to}"),
-            (false, false) => format!("{value} >= {from} and {value} < {to}"),
-            (true, true) => format!("{value} < {from} or {value} > {to}"),
-            (true, false) => format!("{value} < {from} or {value} >= {to}"),
-        };
-        let problem = Diagnostic::new("W0306", range.span, "a range contains only integers, so no fraction is in it");
-        self.report(problem.help(format!("compare the float with its ends: `{test}`")));
     }
 
     /// `a ?? b`
@@ -138,9 +166,23 @@ impl Expressions<'_> {
         to: &AstExpr,
         scope: &mut dyn Scope,
     ) -> TypedExpr {
-        let from = self.check(from, scope);
-        let to = self.check(to, scope);
-        let fits = |typed: &TypedExpr| types::is_unknown(&typed.ty) || typed.ty == Type::Int;
+        for bound in [from, to] {
+            self.quotients.need_integer(bound.span, "the bound of a range");
+        }
+        self.range_of(&[Type::Int], inclusive, symbol, [from, to], scope)
+    }
+
+    /// Checks a range whose bounds can have these types.
+    fn range_of(
+        &mut self,
+        allowed: &[Type],
+        inclusive: bool,
+        symbol: Span,
+        bounds: [&AstExpr; 2],
+        scope: &mut dyn Scope,
+    ) -> TypedExpr {
+        let [from, to] = bounds.map(|bound| self.check(bound, scope));
+        let fits = |typed: &TypedExpr| types::is_unknown(&typed.ty) || allowed.contains(&typed.ty);
         if !fits(&from) || !fits(&to) {
             self.not_applicable(symbol, if inclusive { "..=" } else { ".." }, &from.ty, &to.ty);
             return self.error_expr();
@@ -172,12 +214,16 @@ impl Expressions<'_> {
         self.folded(TypedExpr { expr: Expr::Array(items.into_iter().map(|item| item.expr).collect()), ty })
     }
 
-    /// `f"a {b}"` is `"a " + to_string(b)`, and therefore null if a part is.
+    /// `f"a {b}"` is `"a " + (to_string(b) ?? "null")`.
     pub(super) fn template(&mut self, parts: &[AstExpr], scope: &mut dyn Scope) -> TypedExpr {
         let mut text = None;
         for part in parts {
             let part = Expr::Call(crate::plan::Builtin::ToString, vec![self.check(part, scope).expr]);
-            let part = self.folded(TypedExpr { expr: part, ty: Type::Str }).expr;
+            let mut part = self.folded(TypedExpr { expr: part, ty: Type::Str }).expr;
+            if !matches!(part, Expr::Const(Value::Str(_))) && !self.has_v5_rules() {
+                let shown = Expr::Coalesce(part.into(), Expr::Const(Value::Str("null".into())).into());
+                part = self.folded(TypedExpr { expr: shown, ty: Type::Str }).expr;
+            }
             let expr = match text {
                 Some(before) => Expr::Binary(BinOp::Add, Box::new(before), Box::new(part)),
                 None => part,
@@ -223,6 +269,10 @@ impl Expressions<'_> {
     }
 }
 
+fn may_be_ints(left: &TypedExpr, right: &TypedExpr) -> bool {
+    [left, right].iter().all(|operand| matches!(operand.ty, Type::Int | Type::Any))
+}
+
 fn negation(test: TypedExpr) -> TypedExpr {
     TypedExpr { expr: Expr::Unary(UnOp::Not, Box::new(test.expr)), ty: Type::Bool }
 }
@@ -252,7 +302,9 @@ fn binary_type(op: BinOp, left: &Type, right: &Type) -> Option<Type> {
             let fits = |ty: &Type| types::is_unknown(ty) || *ty == Type::Int;
             (fits(left) && fits(right)).then_some(Type::Int)
         }
-        BinOp::Add | BinOp::Sub | BinOp::Mul | BinOp::Div | BinOp::Rem | BinOp::Pow => arithmetic_type(op, left, right),
+        BinOp::Add | BinOp::Sub | BinOp::Mul | BinOp::Div | BinOp::TruncDiv | BinOp::Rem | BinOp::Pow => {
+            arithmetic_type(op, left, right)
+        }
     }
 }
 
@@ -273,14 +325,17 @@ fn arithmetic_type(op: BinOp, left: &Type, right: &Type) -> Option<Type> {
 fn known_arithmetic_type(op: BinOp, left: &Type, right: &Type) -> Option<Type> {
     use Type::{Duration, Float, Int, Str, Time};
     Some(match (op, left, right) {
+        (BinOp::Div, Int, Int) => Float,
         (_, Int, Int) => Int,
         (_, Int | Float, Int | Float) => Float,
         (BinOp::Add, Str, Str) => Str,
         (BinOp::Add | BinOp::Sub, Time, Duration) | (BinOp::Add, Duration, Time) => Time,
         (BinOp::Sub, Time, Time) => Duration,
         (BinOp::Add | BinOp::Sub | BinOp::Rem, Duration, Duration) => Duration,
-        (BinOp::Mul | BinOp::Div, Duration, Int | Float) | (BinOp::Mul, Int | Float, Duration) => Duration,
-        (BinOp::Div, Duration, Duration) => Float,
+        (BinOp::Mul | BinOp::Div | BinOp::TruncDiv, Duration, Int | Float) | (BinOp::Mul, Int | Float, Duration) => {
+            Duration
+        }
+        (BinOp::Div | BinOp::TruncDiv, Duration, Duration) => Float,
         _ => return None,
     })
 }

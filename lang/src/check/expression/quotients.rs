@@ -1,193 +1,169 @@
-//! W0305: a division of integers whose fraction was probably wanted.
+//! E0801: a quotient where only an integer makes sense.
 //!
-//! Each checked expression gets a [`NumberKind`] from those of its operands. A name has that of its latest definition,
-//! so a quotient is followed through fields, variables and streams.
+//! Each expression that passes a number on is linked to the expressions that it comes from, also through fields, variables
+//! and functions. The divisions that reach a place for an integer are truncated in a second pass, which reports them. So
+//! the program gets one error for each, and a plan that a stored pipeline can run with.
 
 use super::Expressions;
 use crate::ast::{Arg, AstExpr, BinOp, ExprKind, Ident};
 use crate::diagnostic::Diagnostic;
 use crate::span::Span;
 use crate::value::Type;
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{HashMap, HashSet};
+use std::rc::Rc;
 use std::sync::Arc;
 
-const COUNTS: [&str; 6] = ["count", "count_distinct", "distinct_count", "approx_count_distinct", "len", "sum"];
-/// Functions that show that an integer is intended.
-const TRUNCATIONS: [&str; 2] = ["floor", "to_int"];
+/// Functions whose result is an int if their arguments are.
+const PASSING: [&str; 13] =
+    ["abs", "min", "max", "clamp", "sum", "pow", "first", "last", "prev", "coalesce", "if_null", "max_by", "min_by"];
 
-#[derive(Clone, Copy, Debug, PartialEq)]
-struct Division {
-    dividend: Span,
-    divisor: Span,
-    has_literal_divisor: bool,
-}
+/// The span of each `/`, and what its quotient is used as.
+pub type IntegerQuotients = HashMap<Span, &'static str>;
 
-#[derive(Clone, Copy, Debug, PartialEq)]
-enum NumberKind {
-    Float,
-    /// A count or sum, possibly scaled.
-    Total,
-    Quotient(Division),
-    /// A quotient whose operands may be integers.
-    UntypedQuotient(Division),
-}
+/// The values that fields have been given, in order, each with the position from which it applies in its file.
+type FieldValues = HashMap<Arc<str>, Vec<(Span, u32)>>;
 
 #[derive(Debug, Default)]
-pub struct NumberKinds {
-    kinds: HashMap<Span, NumberKind>,
-    /// The values that each name has been given, in order.
-    definitions: HashMap<Arc<str>, Vec<Span>>,
-    /// The divisions of two totals that nothing truncates on purpose.
-    ratios: BTreeMap<Span, Division>,
+pub struct QuotientFlow {
+    /// The result of the pass before.
+    truncated: IntegerQuotients,
+    /// What an expression, a variable or the result of a function comes from. The last two are known by their names' spans.
+    sources: HashMap<Span, Vec<Span>>,
+    /// The `/` of each division.
+    divisions: HashMap<Span, Span>,
+    integers: Vec<(Span, &'static str)>,
+    /// Of the current stream.
+    fields: FieldValues,
+    /// Of the streams that it reads.
+    inherited: Vec<Rc<FieldValues>>,
+    streams: HashMap<Arc<str>, Rc<FieldValues>>,
 }
 
-impl NumberKinds {
-    fn of(&self, expr: &AstExpr) -> Option<NumberKind> {
-        self.kinds.get(&expr.span).copied()
+impl QuotientFlow {
+    pub fn new(truncated: IntegerQuotients) -> QuotientFlow {
+        QuotientFlow { truncated, ..QuotientFlow::default() }
     }
 
-    fn of_name(&self, name: &str, at: Span) -> Option<NumberKind> {
-        let is_elsewhere = |value: &&Span| value.file != at.file || at.start < value.start || value.end < at.end;
-        self.kinds.get(self.definitions.get(name)?.iter().rev().find(is_elsewhere)?).copied()
+    /// Notes that a variable, a parameter or the result of a function can have this value.
+    pub fn assign(&mut self, name: Span, value: Span) {
+        self.sources.entry(name).or_default().push(value);
+    }
+
+    /// Notes that a field has this value after the position `from`.
+    pub fn define_field(&mut self, name: &Arc<str>, value: Span, from: u32) {
+        self.fields.entry(name.clone()).or_default().push((value, from));
+    }
+
+    pub fn need_integer(&mut self, value: Span, what: &'static str) {
+        self.integers.push((value, what));
+    }
+
+    pub fn need_integer_field(&mut self, key: &Ident) {
+        self.integers.extend(self.field(&key.name, key.span).map(|value| (value, "a key")));
+    }
+
+    /// Notes that the sides of the equalities in a condition are keys.
+    pub fn need_integer_keys(&mut self, condition: &AstExpr) {
+        let mut open = vec![condition];
+        while let Some(part) = open.pop() {
+            match &part.kind {
+                ExprKind::And(_, a, b) => open.extend([&**a, b]),
+                ExprKind::Binary(BinOp::Eq, _, a, b) => self.integers.extend([(a.span, "a key"), (b.span, "a key")]),
+                _ => {}
+            }
+        }
+    }
+
+    pub fn begin_stream<'n>(&mut self, reads: impl IntoIterator<Item = &'n Arc<str>>) {
+        self.fields.clear();
+        self.inherited = reads.into_iter().filter_map(|name| self.streams.get(name).cloned()).collect();
+    }
+
+    pub fn end_stream(&mut self, name: &Arc<str>) {
+        let own = std::mem::take(&mut self.fields);
+        let fields = match &self.inherited[..] {
+            [only] if own.is_empty() => only.clone(),
+            inherited => {
+                let all = inherited.iter().flat_map(|of| &**of).chain(&own);
+                let last = all.map(|(name, values)| (name.clone(), Vec::from_iter(values.last().copied())));
+                // Only the fields that may be quotients are kept, so that a long chain of streams stays small.
+                let mut fields = FieldValues::from_iter(last);
+                fields.retain(|_, values| values.iter().any(|(value, _)| self.sources.contains_key(value)));
+                Rc::new(fields)
+            }
+        };
+        self.streams.insert(name.clone(), fields);
+    }
+
+    fn field(&self, name: &str, at: Span) -> Option<Span> {
+        let own = self.fields.get(name).and_then(|values| values.iter().rfind(|(_, from)| *from <= at.start));
+        own.or_else(|| self.inherited.iter().find_map(|fields| fields.get(name)?.last())).map(|(value, _)| *value)
+    }
+
+    /// Returns the divisions whose quotients reach a place for an integer.
+    pub fn integer_quotients(&self) -> IntegerQuotients {
+        let mut found = IntegerQuotients::new();
+        let mut seen = HashSet::new();
+        let mut open = self.integers.clone();
+        open.reverse();
+        while let Some((value, what)) = open.pop() {
+            if seen.insert(value) {
+                found.extend(self.divisions.get(&value).map(|symbol| (*symbol, what)));
+                open.extend(self.sources.get(&value).into_iter().flatten().map(|source| (*source, what)));
+            }
+        }
+        found
     }
 }
 
 impl Expressions<'_> {
-    /// Notes that a field, variable or function has this value from now on.
-    pub(in crate::check) fn define_number(&mut self, name: &Ident, value: &AstExpr) {
-        self.numbers.definitions.entry(name.name.clone()).or_default().push(value.span);
-    }
-
-    /// Warns if a quotient of integers is converted to a declared type that is `float`.
-    pub(in crate::check) fn convert_number(&mut self, value: &AstExpr, declared: Option<&Type>) {
-        if declared == Some(&Type::Float) {
-            self.warn_on_quotient(value, "it becomes a float");
-        }
-    }
-
-    /// Call after the last expression has been checked.
-    pub(super) fn warn_on_ratios(&mut self) {
-        for division in std::mem::take(&mut self.numbers.ratios).into_values() {
-            self.report_division(division, "it divides two counts or sums");
-        }
-    }
-
-    /// Classifies an expression whose operands have been classified.
-    pub(super) fn classify_number(&mut self, expr: &AstExpr, ty: &Type) {
-        let kind = match &expr.kind {
-            ExprKind::Binary(op, _, left, right) => self.binary_number(*op, left, right, ty),
-            ExprKind::Name(name) | ExprKind::Member(_, Ident { name, .. }) => {
-                let is_length = matches!(expr.kind, ExprKind::Member(..)) && matches!(&**name, "len" | "count");
-                self.numbers.of_name(name, expr.span).or(is_length.then_some(NumberKind::Total))
-            }
-            ExprKind::Unary(_, _, operand) => self.numbers.of(operand),
-            ExprKind::Coalesce(_, a, b) | ExprKind::If(_, a, b) => {
-                self.meet(a, b);
-                self.numbers.of(a).or(self.numbers.of(b))
-            }
-            ExprKind::Call(name, args) => self.call_number(name, None, args, ty),
-            ExprKind::Method(receiver, name, args) => self.call_number(name, Some(receiver), args, ty),
-            _ => None,
-        };
-        match (ty, kind) {
-            (Type::Float, _) => self.numbers.kinds.insert(expr.span, NumberKind::Float),
-            (Type::Int | Type::Any, Some(kind)) if kind != NumberKind::Float => {
-                self.numbers.kinds.insert(expr.span, kind)
-            }
-            _ => self.numbers.kinds.remove(&expr.span),
-        };
-    }
-
-    fn binary_number(&mut self, op: BinOp, left: &AstExpr, right: &AstExpr, ty: &Type) -> Option<NumberKind> {
-        self.meet(left, right);
-        let kinds = [left, right].map(|operand| self.numbers.of(operand));
-        let is_literal = |operand: &AstExpr| matches!(operand.kind, ExprKind::Int(_));
-        let division = Division { dividend: left.span, divisor: right.span, has_literal_divisor: is_literal(right) };
-        match (op, ty) {
-            (BinOp::Div, Type::Int) => {
-                if kinds == [Some(NumberKind::Total); 2] {
-                    self.numbers.ratios.insert(left.span.to(right.span), division);
-                }
-                Some(NumberKind::Quotient(division))
-            }
-            (BinOp::Div, Type::Any) => Some(NumberKind::UntypedQuotient(division)),
-            (BinOp::Mul | BinOp::Add | BinOp::Sub, _) => {
-                for (kind, other) in kinds.into_iter().zip([right, left]) {
-                    if let Some(NumberKind::Quotient(of)) = kind
-                        && (op, &other.kind, of.has_literal_divisor) == (BinOp::Mul, &ExprKind::Int(100), false)
-                    {
-                        self.report_division(of, "it becomes a percentage");
-                    }
-                }
-                let quotient = kinds.into_iter().flatten().find(|kind| matches!(kind, NumberKind::Quotient(_)));
-                let is_total = |(kind, operand)| kind == Some(NumberKind::Total) || is_literal(operand);
-                let are_totals =
-                    kinds.contains(&Some(NumberKind::Total)) && kinds.into_iter().zip([left, right]).all(is_total);
-                quotient.or(are_totals.then_some(NumberKind::Total))
-            }
-            _ => None,
-        }
-    }
-
-    fn call_number(&mut self, name: &Ident, first: Option<&AstExpr>, args: &[Arg], ty: &Type) -> Option<NumberKind> {
-        let function = &*name.name;
-        if self.declared.function(&name.name).is_some() {
-            return self.numbers.of_name(function, name.span);
-        }
-        let positional = args.iter().filter(|arg| arg.name.is_none()).map(|arg| &arg.value);
-        let value = first.into_iter().chain(positional).next();
-        let kind = value.and_then(|value| self.numbers.of(value));
-        match (function, value) {
-            _ if TRUNCATIONS.contains(&function) => {
-                if let Some(NumberKind::Quotient(of)) = kind {
-                    self.numbers.ratios.remove(&of.dividend.to(of.divisor));
-                }
-                None
-            }
-            ("round" | "ceil", Some(value)) => {
-                self.warn_on_quotient(value, "it is rounded");
-                None
-            }
-            (_, Some(value)) if *ty == Type::Float => {
-                self.warn_on_quotient(value, "it becomes a float");
-                None
-            }
-            _ if COUNTS.contains(&function) && *ty == Type::Int => Some(NumberKind::Total),
-            ("abs" | "min" | "max" | "first" | "last" | "prev" | "coalesce" | "ifnull" | "clamp", _) => kind,
-            _ => None,
-        }
-    }
-
-    /// Warns if one operand is a quotient of integers and the other a float.
-    fn meet(&mut self, a: &AstExpr, b: &AstExpr) {
-        for (own, other) in [(a, b), (b, a)] {
-            if self.numbers.of(other) == Some(NumberKind::Float) {
-                self.warn_on_quotient(own, "it meets a float");
-            }
-            if let (Some(NumberKind::UntypedQuotient(division)), ExprKind::Float(fraction)) =
-                (self.numbers.of(own), &other.kind)
-                && fraction.abs() < 1.0
-                && *fraction != 0.0
-            {
-                let message = "if both values are integers, this division drops the fraction before it meets a float";
-                self.report_with_fix(division, message.into());
-            }
-        }
-    }
-
-    fn warn_on_quotient(&mut self, value: &AstExpr, reason: &str) {
-        if let Some(NumberKind::Quotient(division)) = self.numbers.of(value) {
-            self.report_division(division, reason);
-        }
-    }
-
-    fn report_division(&mut self, division: Division, reason: &str) {
-        self.report_with_fix(division, format!("this division of integers drops the fraction, although {reason}"));
-    }
-
-    fn report_with_fix(&mut self, Division { dividend, divisor, .. }: Division, message: String) {
+    /// Returns the operator for a `/` whose operands may both be ints.
+    pub(super) fn integer_division(&mut self, symbol: Span, dividend: Span, divisor: Span) -> BinOp {
+        let Some(what) = self.quotients.truncated.get(&symbol) else { return BinOp::Div };
+        let message = format!("this quotient keeps its fraction, but it is used as {what}");
         let [a, b] = [dividend, divisor].map(|span| self.quoted(span));
-        let help = format!("write `to_float({a}) / {b}`, or `to_int({a} / {b})` to drop the fraction on purpose");
-        self.report(Diagnostic::new("W0305", dividend.to(divisor), message).help(help));
+        let help = format!(
+            "write `to_int({a} / {b})` for the integer quotient, or `to_float({a}) / {b}` to keep the fraction"
+        );
+        self.report(Diagnostic::new("E0801", dividend.to(divisor), message).help(help));
+        BinOp::TruncDiv
+    }
+
+    /// Links an expression, whose operands are linked already, to its sources.
+    pub(super) fn trace_quotients(&mut self, expr: &AstExpr, ty: &Type) {
+        if !matches!(ty, Type::Float | Type::Any) {
+            return;
+        }
+        let sources = match &expr.kind {
+            ExprKind::Binary(op, symbol, a, b) => {
+                if *op == BinOp::Div {
+                    self.quotients.divisions.insert(expr.span, *symbol);
+                }
+                vec![a.span, b.span]
+            }
+            ExprKind::Name(name) => match (self.frame.find(name), self.quotients.field(name, expr.span)) {
+                (Some(local), _) => vec![local.span],
+                (None, Some(value)) => vec![value],
+                (None, None) => Vec::from_iter(self.declared.global(name).map(|global| global.name.span)),
+            },
+            ExprKind::Member(_, field) => Vec::from_iter(self.quotients.field(&field.name, expr.span)),
+            ExprKind::Unary(_, _, operand) => vec![operand.span],
+            ExprKind::Coalesce(_, a, b) | ExprKind::If(_, a, b) => vec![a.span, b.span],
+            ExprKind::Call(name, args) => self.call_sources(name, None, args),
+            ExprKind::Method(receiver, name, args) => self.call_sources(name, Some(receiver), args),
+            _ => Vec::new(),
+        };
+        if !sources.is_empty() {
+            self.quotients.sources.insert(expr.span, sources);
+        }
+    }
+
+    fn call_sources(&self, name: &Ident, receiver: Option<&AstExpr>, args: &[Arg]) -> Vec<Span> {
+        if let Some(function) = self.declared.function(&name.name) {
+            return vec![function.ast.name.span];
+        }
+        let positional = receiver.into_iter().chain(args.iter().filter(|arg| arg.name.is_none()).map(|arg| &arg.value));
+        let passed = if name.name.ends_with("_by") { 1 } else { usize::MAX };
+        if PASSING.contains(&&*name.name) { positional.take(passed).map(|arg| arg.span).collect() } else { Vec::new() }
     }
 }

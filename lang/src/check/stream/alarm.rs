@@ -48,9 +48,21 @@ impl Chain<'_, '_> {
             silent: silent.and_then(|silent| self.expressions.positive_duration("silent", silent)),
             ttl: None,
             commands: source.as_ref().zip(commands).map(|(source, name)| self.command_fields(source, &keys, name.span)),
-            record: record.and_then(|record| self.alarm_record(record)).unwrap_or_default(),
+            record: match record {
+                Some(record) => self.alarm_record(record).unwrap_or_default(),
+                None if when.is_none() || self.expressions.has_v5_rules() => AlarmRecord::Latest,
+                None => AlarmRecord::Decisive,
+            },
+            checks: None,
             columns: ColumnSources::default(),
         };
+        if alarm.measures_time() {
+            let message =
+                "this condition relates event_time() to a field, so it can change at any instant, without a record";
+            let help = "for a state that has lasted, write delay:, and for missing records silent:; to test the time of each \
+                        record, compute a field first: .remember(age: event_time() - …) .alarm(when: age > 5m)";
+            self.expressions.report(Diagnostic::new("E0828", word.span, message).help(help));
+        }
         let types = [Type::Str, Type::Str, Type::Time, Type::Int];
         let added = Alarm::FIELDS.into_iter().zip(types).zip(0..).map(|((name, ty), position)| AddedField {
             name: name.into(),
@@ -65,7 +77,7 @@ impl Chain<'_, '_> {
     }
 
     fn alarm_record(&mut self, record: &AstExpr) -> Option<AlarmRecord> {
-        let help = "\"decisive\" emits the last record for which when: was not null";
+        let help = "\"decisive\", the default, emits the last record for which when: was not null";
         self.expressions.expect_constant("record", record, "\"latest\" or \"decisive\"", help, |value| match value {
             Value::Str(text) if &**text == "latest" => Some(AlarmRecord::Latest),
             Value::Str(text) if &**text == "decisive" => Some(AlarmRecord::Decisive),

@@ -290,7 +290,6 @@ impl<'c, 'a> Chain<'c, 'a> {
             self.output(Op::Emit, word);
         }
         self.drop_partition();
-        self.warn_on_merged_names();
         self.check_lateness();
         self.check_continuity();
     }
@@ -349,8 +348,18 @@ impl<'c, 'a> Chain<'c, 'a> {
     }
 
     /// Returns whether a later operator keeps its state per key.
-    pub(super) fn follows_keyed(&self) -> bool {
+    pub(super) fn follows_keyed(&mut self) -> bool {
         ["window", "aggregate", "remember", "alarm"].into_iter().any(|keyed| self.follows(keyed))
+            || self.follows_selection()
+    }
+
+    /// Returns whether a later `.distinct` or `.limit` has keys.
+    pub(super) fn follows_selection(&mut self) -> bool {
+        let has_keys =
+            self.ast.ops.iter().any(|op| matches!(op, AstOp::Call(name, _) if &*name.name == "partition_by"));
+        has_keys
+            && ["distinct", "limit", "first"].into_iter().any(|keyed| self.follows(keyed))
+            && !self.expressions.has_v5_rules()
     }
 
     /// Clears the partition keys, and reports W0503 if they were unused.
@@ -358,8 +367,9 @@ impl<'c, 'a> Chain<'c, 'a> {
         let Some(partition) = self.partition.take() else { return };
         if !partition.used && !self.has_unknown_ops {
             let problem = Diagnostic::new("W0503", partition.word, "partition_by has no effect");
-            self.expressions
-                .report(problem.help("it applies to a window, an aggregate, a sequence, .remember or .alarm after it"));
+            self.expressions.report(problem.help(
+                "it applies to a window, an aggregate, a sequence, .remember, .alarm, .distinct or .limit after it",
+            ));
         }
     }
 

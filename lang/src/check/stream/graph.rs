@@ -3,6 +3,7 @@
 //! Source and merge columns are created when a name resolves to them, so a layout has only the columns that are read.
 //! Merges request columns from their inputs last, once all their readers are known.
 
+use super::aggregate::held;
 use super::record::composite::{Composite, CompositeId};
 use super::record::extension::{AddedField, Extension, ExtensionId};
 use super::record::shape::RecordShape;
@@ -12,6 +13,9 @@ use crate::span::Span;
 use crate::value::{Type, Value};
 use std::collections::HashMap;
 use std::sync::Arc;
+
+/// A null is traced through at most this many projections, which bounds the stack.
+const MAX_PROJECTIONS: u32 = 64;
 
 /// How a layout gets its columns.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -45,7 +49,11 @@ pub(super) struct Graph {
     /// Whether a composite exceeded the field name budget.
     pub too_many_fields: bool,
     pub inputs: Vec<Input>,
+    /// For each merge, the names of the records of each branch.
+    pub branch_names: HashMap<NodeId, Vec<Vec<Arc<str>>>>,
     by_event: HashMap<Arc<str>, NodeId>,
+    /// The number of projections that [`Graph::sent_null`] is looking through.
+    projection_depth: u32,
 }
 
 pub(super) fn count(len: usize) -> u32 {
@@ -57,11 +65,17 @@ pub(super) fn hidden(name: &str) -> String {
     format!("{name} ")
 }
 
+/// Returns the name of the column that is true for the records that a merge has got by this name.
+pub(super) fn mark_of(name: &str) -> Arc<str> {
+    hidden(&format!("through {name}")).into()
+}
+
 /// Returns the column name for a message property.
 fn name_of(property: &MessageProperty) -> Arc<str> {
     let name = match property {
         MessageProperty::Subscribed(subscription) => format!("from {subscription}"),
         MessageProperty::Header(name) => format!("header(\"{name}\")"),
+        MessageProperty::SentNull(name) => format!("sent null {name}"),
         plain => {
             let function = MessageProperty::FUNCTIONS.into_iter().find(|(_, known)| known == plain);
             format!("{}()", function.expect("all other properties have a function").0)
@@ -75,6 +89,9 @@ fn property_of(name: &str) -> Option<MessageProperty> {
     let name = name.strip_suffix(' ')?;
     if let Some(header) = name.strip_prefix("header(\"").and_then(|rest| rest.strip_suffix("\")")) {
         return Some(MessageProperty::Header(header.into()));
+    }
+    if let Some(field) = name.strip_prefix("sent null ") {
+        return Some(MessageProperty::SentNull(field.into()));
     }
     let subscribed = || name.strip_prefix("from ")?.parse().ok().map(MessageProperty::Subscribed);
     name.strip_suffix("()").and_then(MessageProperty::of_function).or_else(subscribed)
@@ -200,7 +217,7 @@ impl Graph {
             return Some(*index);
         }
         match self.kinds[id] {
-            LayoutKind::Closed => return None,
+            LayoutKind::Closed => return self.projected_null(id, name),
             LayoutKind::Composite(composite) => return self.composite_field(composite, name),
             LayoutKind::Extended(_) => return self.extended_column(node, name, ty),
             LayoutKind::Open | LayoutKind::Merge(_) => {}
@@ -208,7 +225,10 @@ impl Graph {
         let property = property_of(name);
         let columns = &mut self.layouts[id].columns;
         let index = count(columns.len());
-        columns.push(ColumnDef { hidden: property.is_some(), ..column(name.clone(), ty.clone()) });
+        columns.push(ColumnDef {
+            hidden: property.is_some() || name.starts_with("through ") && name.ends_with(' '),
+            ..column(name.clone(), ty.clone())
+        });
         self.column_indices[id].insert(name.clone(), index);
         if let Some(property) = property {
             let matching_inputs = self.inputs.iter_mut().filter(|input| input.layout as usize == id);
@@ -230,10 +250,40 @@ impl Graph {
             }
             MessageProperty::Partition | MessageProperty::Offset => Type::Int,
             MessageProperty::BrokerTime => Type::Time,
-            MessageProperty::Retained | MessageProperty::Subscribed(_) => Type::Bool,
+            MessageProperty::Retained | MessageProperty::Subscribed(_) | MessageProperty::SentNull(_) => Type::Bool,
         };
         let column = self.column(node, &name_of(&property), &ty)?;
         Some(TypedExpr { expr: Expr::Column(column), ty })
+    }
+
+    /// See [`Scope::sent_null`](crate::check::scope::Scope::sent_null).
+    pub fn sent_null(&mut self, node: NodeId, column: u32) -> Option<Expr> {
+        let layout = self.layout_of(node) as usize;
+        let ColumnDef { name, hidden: false, .. } = &self.layouts[layout].columns[column as usize] else { return None };
+        let name = name_of(&MessageProperty::SentNull(name.clone()));
+        let is_composite =
+            matches!(self.kinds[self.layout_of(self.extensions_of(node).1?) as usize], LayoutKind::Composite(_));
+        if is_composite { None } else { self.column(node, &name, &Type::Bool).map(Expr::Column) }
+    }
+
+    /// If this is the layout of a projection and the name of a [`MessageProperty::SentNull`], adds that column.
+    fn projected_null(&mut self, layout: usize, name: &Arc<str>) -> Option<u32> {
+        let MessageProperty::SentNull(field) = property_of(name)? else { return None };
+        let item = *self.column_indices[layout].get(&field)?;
+        let node = self.nodes.iter().position(|node| node.layout as usize == layout)?;
+        let Node { op: Op::Project { items, .. }, inputs, .. } = self.nodes[node].clone() else { return None };
+        if self.projection_depth == MAX_PROJECTIONS {
+            return None;
+        }
+        self.projection_depth += 1;
+        let is_stated = held::is_stated(&items[item as usize], &mut |column| self.sent_null(inputs[0], column));
+        self.projection_depth -= 1;
+        if let Op::Project { items, .. } = &mut self.nodes[node].op {
+            items.push(is_stated);
+        }
+        self.layouts[layout].columns.push(ColumnDef { hidden: true, ..column(name.clone(), Type::Bool) });
+        self.column_indices[layout].insert(name.clone(), count(items.len()));
+        Some(count(items.len()))
     }
 
     /// Reads a hidden event member that controls tables and is not a row field.
@@ -369,15 +419,21 @@ impl Graph {
             match self.nodes[node as usize].op.clone() {
                 Op::Merge(mut branches) => {
                     let inputs = self.nodes[node as usize].inputs.clone();
+                    let names = self.branch_names.remove(&node).unwrap_or_default();
+                    let indices = &self.column_indices[self.layout_of(node) as usize];
+                    for (branch, names) in branches.iter_mut().zip(names) {
+                        branch.marks = names.iter().filter_map(|name| indices.get(&mark_of(name)).copied()).collect();
+                    }
+                    let marks = Vec::from_iter(branches.iter().flat_map(|branch| branch.marks.clone()));
                     for branch in &mut branches {
-                        branch.columns = self.columns_of(inputs[branch.input as usize], node);
+                        branch.columns = self.columns_of(inputs[branch.input as usize], node, &marks);
                     }
                     self.nodes[node as usize].op = Op::Merge(branches);
                 }
                 Op::Late { of, .. } => {
                     let operator = self.nodes[node as usize].inputs[0];
                     let inputs = self.nodes[operator as usize].inputs.clone();
-                    let columns = inputs.iter().map(|input| self.columns_of(*input, node)).collect();
+                    let columns = inputs.iter().map(|input| self.columns_of(*input, node, &[])).collect();
                     self.nodes[node as usize].op = Op::Late { of, columns };
                 }
                 _ => {}
@@ -386,9 +442,12 @@ impl Graph {
         self.finish_extensions();
     }
 
-    /// Returns the column of `from` for each column of `to`.
-    fn columns_of(&mut self, from: NodeId, to: NodeId) -> Vec<Option<u32>> {
+    /// Returns the column of `from` for each column of `to`, other than those that `to` computes.
+    fn columns_of(&mut self, from: NodeId, to: NodeId, computed: &[u32]) -> Vec<Option<u32>> {
         let columns = self.layouts[self.layout_of(to) as usize].columns.clone();
-        columns.iter().map(|def| self.column(from, &def.name, &def.ty)).collect()
+        (0..)
+            .zip(columns)
+            .map(|(index, def)| if computed.contains(&index) { None } else { self.column(from, &def.name, &def.ty) })
+            .collect()
     }
 }

@@ -5,6 +5,7 @@ use super::graph::{Graph, column, hidden};
 use super::record::RecordScope;
 use super::record::shape::RecordShape;
 use crate::ast::{Arg, ExprKind, Ident};
+use crate::check::expression::ProcessCall;
 use crate::diagnostic::Diagnostic;
 use crate::plan::{ColumnDef, Expr, Key, Op};
 use crate::value::Type;
@@ -37,7 +38,8 @@ impl Chain<'_, '_> {
                 let message = format!("field {} is given twice", name.name);
                 self.expressions.report(Diagnostic::new("E0217", name.span, message).help("rename one of them"));
             }
-            self.expressions.define_number(&name, &arg.value);
+            let end = args.last().map_or(0, |last| last.value.span.end);
+            self.expressions.quotients.define_field(&name.name, arg.value.span, end);
             items.push(RecordItem { name, arg });
         }
         items
@@ -139,12 +141,13 @@ impl Chain<'_, '_> {
             let mut scope = RecordScope { graph: self.graph, record: &self.record };
             self.expressions.process_call(&arg.value, &mut scope)
         });
-        let (function, args) = call.clone().unwrap_or_default();
+        let is_valid = call.is_some();
+        let ProcessCall { function, args, fields } = call.unwrap_or_default();
         let layout = self.graph.open_with(columns);
         let op = Op::Process { function, args, carried };
         let node = self.graph.add(op, vec![self.record.node], layout, self.stream, word.span);
-        self.replace(node, RecordShape::unknown(), Some(self.ast.name.name.clone()));
-        if call.is_none() {
+        self.replace(node, RecordShape { open: true, ..RecordShape::of(fields) }, Some(self.ast.name.name.clone()));
+        if !is_valid {
             self.invalidate_shape();
         }
     }
@@ -169,6 +172,7 @@ impl Chain<'_, '_> {
     pub(super) fn keys(&mut self, args: &[Arg]) -> Vec<(Key, Type)> {
         let mut keys: Vec<(Key, Type)> = Vec::new();
         for RecordItem { name, arg } in self.named_items(args, |_| None) {
+            self.expressions.quotients.need_integer(arg.value.span, "a key");
             let typed = self.check(&arg.value);
             let ty = super::aggregate::key_type(&typed.ty);
             keys.push((Key { name: name.name, value: typed.expr }, ty));

@@ -170,6 +170,7 @@ impl Chain<'_, '_> {
     /// Adds a join condition. Equalities between inputs become keys, and the rest is a residual predicate on each row.
     fn join_condition(&mut self, condition: &AstExpr) {
         let Some(matched) = self.record.matched.clone() else { return };
+        self.expressions.quotients.need_integer_keys(condition);
         let mut scope = MatchScope::new(self.graph, &matched);
         let condition = self.expressions.condition(condition, &mut scope).expr;
         let mut conjuncts = Vec::new();

@@ -218,6 +218,7 @@ impl Graph {
             | Op::ReleasedFilter(_)
             | Op::Distinct { .. }
             | Op::Limit(_)
+            | Op::KeyedLimit { .. }
             | Op::Print(_)
             | Op::Log { .. }
             | Op::Alert { .. }

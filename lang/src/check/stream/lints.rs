@@ -2,9 +2,8 @@
 
 use super::chain::Chain;
 use super::record::StreamRecord;
-use super::record::mentions::walk_while;
 use super::record::shape::RecordShape;
-use crate::ast::{AstExpr, AstOp, ExprKind, Ident, StreamSource};
+use crate::ast::{AstExpr, Ident};
 use crate::check::expression::Expressions;
 use crate::check::problems::Problems;
 use crate::describe::duration;
@@ -13,7 +12,6 @@ use crate::field_name::written;
 use crate::plan::{AggregateFn, BinOp, Calendar, Expr, MessageFormat, Op, Plan, Window};
 use crate::value::{Type, Value};
 use std::cell::Cell;
-use std::collections::HashMap;
 use std::sync::Arc;
 
 const LISTED_FIELDS: usize = 12;
@@ -26,8 +24,8 @@ fn is_non_numeric(ty: &Type) -> bool {
     )
 }
 
-/// W0302 for `min` or `max` of values that have no order.
-fn warn_on_unordered_type(function: AggregateFn, name: &Ident, ty: &Type, expressions: &mut Expressions) {
+/// E0806 for `min` or `max` of values that have no order.
+fn refuse_unordered_type(function: AggregateFn, name: &Ident, ty: &Type, expressions: &mut Expressions) {
     let of = &name.name;
     let end = if function == AggregateFn::Min { 0 } else { -1 };
     let (what, help) = match ty {
@@ -39,22 +37,18 @@ fn warn_on_unordered_type(function: AggregateFn, name: &Ident, ty: &Type, expres
             ),
         ),
         Type::Map(..) | Type::Record(..) => ("a map", format!("select one of its fields: {of}(m.v)")),
-        Type::Bool => ("a bool", format!("convert it: {of}(to_int(flag))")),
         _ => return,
     };
-    let message = format!("{of} of {what} is always null: it compares numbers, strings, timestamps and durations");
-    expressions.report(Diagnostic::new("W0302", name.span, message).help(help));
+    let message =
+        format!("{of} of {what} is always null: it compares numbers, strings, timestamps, durations and bools");
+    expressions.report(Diagnostic::new("E0806", name.span, message).help(help));
 }
 
-/// W0302, W0307 and W0507 for an aggregate function that does not suit its argument's type.
-pub(super) fn warn_on_argument_type(function: AggregateFn, name: &Ident, ty: &Type, expressions: &mut Expressions) {
-    use AggregateFn::{Avg, CountValues, Ema, Integral, Max, Min, Percentile, Stddev, Sum, TimeAvg, TopK, Variance};
+/// E0806 and W0307 for an aggregate function that does not suit its argument's type.
+pub(super) fn check_argument_type(function: AggregateFn, name: &Ident, ty: &Type, expressions: &mut Expressions) {
+    use AggregateFn::{Avg, Ema, Integral, Max, Min, Percentile, Stddev, Sum, TimeAvg, TopK, Variance};
     let result = match function {
-        Min | Max => return warn_on_unordered_type(function, name, ty, expressions),
-        CountValues if *ty == Type::Bool => {
-            let problem = Diagnostic::new("W0307", name.span, "count of a bool also counts false: it skips only null");
-            return expressions.report(problem.help("to count where it is true, write count(where: …)"));
-        }
+        Min | Max => return refuse_unordered_type(function, name, ty, expressions),
         TopK(k) if *ty == Type::Float => {
             let problem =
                 Diagnostic::new("W0307", name.span, "top_k returns the most frequent values, not the largest");
@@ -73,25 +67,39 @@ pub(super) fn warn_on_argument_type(function: AggregateFn, name: &Ident, ty: &Ty
             Type::Duration => "convert the duration to a number: seconds(…), or divide it by 1m",
             _ => "use another field, or convert it: to_float(…); count(…) and count_distinct(…) accept any type",
         };
-        expressions.report(Diagnostic::new("W0507", name.span, message).help(help));
+        expressions.report(Diagnostic::new("E0806", name.span, message).help(help));
     }
 }
 
-/// Reports W0304 for the integer 1 as a quantile, because the integers above it are percentages.
-pub(super) fn warn_on_percentile_one(quantile: &AstExpr, expressions: &mut Expressions) {
-    let problem = Diagnostic::new("W0304", quantile.span, "the quantile 1 is the maximum, not the first percentile");
+/// Reports E0809 for `count(a > b)`.
+pub(super) fn refuse_counted_condition(value: &AstExpr, expressions: &mut Expressions) {
+    use crate::ast::{ExprKind::*, UnOp::Not};
+    use BinOp::{Eq, Ge, Gt, Le, Lt, Ne};
+    if matches!(
+        value.kind,
+        Binary(Eq | Ne | Lt | Le | Gt | Ge, ..) | And(..) | Or(..) | In(..) | IsNull(..) | Unary(Not, ..)
+    ) {
+        let problem = Diagnostic::new("E0809", value.span, "count of a condition would also count where it is false");
+        let help = format!("to count where it is true, write count(where: {})", expressions.quoted(value.span));
+        expressions.report(problem.help(help));
+    }
+}
+
+/// Reports E0808 for the integer 1 as a quantile, because the integers above it are percentages.
+pub(super) fn refuse_percentile_one(quantile: &AstExpr, expressions: &mut Expressions) {
+    let problem = Diagnostic::new("E0808", quantile.span, "the quantile 1 is the maximum, not the first percentile");
     expressions.report(problem.help("write percentile(…, 0.01) for the first percentile, or 100 for the maximum"));
 }
 
-/// Reports W0207 for a field that late records never have.
-pub(super) fn warn_on_absent_field(record: &StreamRecord, name: &Ident, expressions: &mut Expressions) {
+/// Reports E0803 for a field that late records never have.
+pub(super) fn refuse_absent_field(record: &StreamRecord, name: &Ident, expressions: &mut Expressions) {
     if let Some((of, fields)) = record.late_fields.as_deref()
         && !fields.fields.contains_key(&name.name)
     {
         let message = format!("late({of}) has no field {}, which is always null", name.name);
         let known: Vec<&str> = fields.fields.keys().map(|field| &**field).collect();
         let help = format!("late records are the unmodified input records of {of}, with {}", known.join(", "));
-        expressions.report(Diagnostic::new("W0207", name.span, message).help(help));
+        expressions.report(Diagnostic::new("E0803", name.span, message).help(help));
     }
 }
 
@@ -198,40 +206,6 @@ pub(super) fn warn_on_fixed_lengths(plan: &Plan, problems: &mut Problems) {
 }
 
 impl Chain<'_, '_> {
-    /// W0212: after a merge, `A.f` and `B.f` both read the current record.
-    pub(super) fn warn_on_merged_names(&mut self) {
-        let StreamSource::Merge(_, inputs) = &self.ast.source else { return };
-        let names = inputs.iter().flat_map(|input| {
-            [Some(&input.source), input.name.as_ref(), input.alias.as_ref()]
-                .into_iter()
-                .flatten()
-                .map(move |name| (&name.name, input))
-        });
-        let inputs: HashMap<_, _> = names.collect();
-        let mut readers = HashMap::new();
-        let mut found = None;
-        let args = self.ast.ops.iter().flat_map(|op| match op {
-            AstOp::Call(word, args) if &*word.name == "aggregate" => args.as_slice(),
-            _ => &[],
-        });
-        for arg in args {
-            walk_while(&arg.value, &mut |expr| {
-                if let ExprKind::Member(of, field) = &expr.kind
-                    && let ExprKind::Name(name) = &of.kind
-                    && let Some(input) = inputs.get(name)
-                    && *readers.entry(&field.name).or_insert(name) != name
-                {
-                    found.get_or_insert((expr.span, name, &field.name, &input.source.name));
-                }
-                true
-            });
-        }
-        let Some((span, name, field, source)) = found else { return };
-        let message = format!("{name}.{field} is the field of every merged record, whichever input it came from");
-        let help = format!("select the records in the function: `sum({field}, where: event_type() == \"{source}\")`");
-        self.expressions.report(Diagnostic::new("W0212", span, message).help(help));
-    }
-
     /// W0211: `.emit()` looks as if it emitted all fields.
     pub(super) fn warn_on_empty_emit(&mut self, word: &Ident) {
         let fields = self.record.shape.fields.keys().filter(|name| !name.starts_with('_'));

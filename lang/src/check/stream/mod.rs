@@ -28,7 +28,9 @@ mod table;
 mod window;
 
 use super::declared::{Declarations, NameKind};
-use super::expression::Expressions;
+use super::expression::{Expressions, IntegerQuotients};
+use super::problems::Problems;
+use super::rules::{ChangedRules, Rules};
 use super::suggestion::did_you_mean;
 use crate::ast::{AstOp, ChainKind, Ident, Item, StepTarget, StreamDecl, StreamSource};
 use crate::diagnostic::Diagnostic;
@@ -44,6 +46,9 @@ use source::subscriptions::SubscribedEvents;
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
 use table::KnownTables;
+
+/// The fields that are the event time by default, in order of precedence.
+const TIME_NAMES: [&str; 3] = ["@timestamp", "timestamp", "ts"];
 
 /// A stream's output, as seen by downstream streams.
 #[derive(Clone, Debug)]
@@ -88,10 +93,21 @@ struct Streams<'s, 'a> {
     time_notations: HashMap<Arc<str>, (Arc<str>, TimeNotation)>,
     asts: Vec<&'s StreamDecl>,
     streams: Vec<plan::Stream>,
+    /// The streams that read a global, which can switch their conditions off.
+    with_constants: HashSet<plan::StreamId>,
 }
 
-/// Checks all streams. The plan is valid only if no error was reported.
-pub(super) fn check<'a>(mut expressions: Expressions<'a>) -> (Plan, super::problems::Problems) {
+/// The result of one pass.
+pub(super) struct CheckedPlan {
+    /// Valid only if no error was reported.
+    pub plan: Plan,
+    pub problems: Problems,
+    pub quotients: IntegerQuotients,
+    pub changed_rules: ChangedRules,
+}
+
+/// Checks all streams.
+pub(super) fn check<'a>(mut expressions: Expressions<'a>) -> CheckedPlan {
     let declared = expressions.declared();
     let asts = streams_of(declared);
     let through: Vec<&Arc<str>> = patterns_of(declared).into_values().flatten().collect();
@@ -110,6 +126,7 @@ pub(super) fn check<'a>(mut expressions: Expressions<'a>) -> (Plan, super::probl
         time_notations: HashMap::new(),
         streams: asts.iter().map(|ast| empty_stream(ast)).collect(),
         asts,
+        with_constants: HashSet::new(),
     };
     let order = streams.order();
     for index in order {
@@ -202,10 +219,16 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
             let problem = Diagnostic::new("W0102", ty.span, "a stream's type is not checked");
             self.expressions.report(problem.help("leave it out"));
         }
+        let constants_read = self.expressions.constants_read;
+        self.expressions.quotients.begin_stream(routing::reads(ast));
         match ast.kind {
             ChainKind::Stream => self.chain(ast, stream),
             ChainKind::Table => self.table(ast, stream),
             ChainKind::View => self.view(ast, stream),
+        }
+        self.expressions.quotients.end_stream(&ast.name.name);
+        if self.expressions.constants_read != constants_read {
+            self.with_constants.insert(stream);
         }
     }
 
@@ -354,7 +377,7 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
         }
     }
 
-    fn finish(mut self) -> (Plan, super::problems::Problems) {
+    fn finish(mut self) -> CheckedPlan {
         self.warn_on_unused();
         self.graph.finish();
         sequence::count_filter::warn_on_count_filters(&self.graph.nodes, &mut self.expressions);
@@ -380,13 +403,15 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
             input.tables_only = self.subscribed.is_tables_only(&input.event);
             let own = |subscription: &&plan::Subscription| subscription.event == input.event;
             let named = self.subscriptions.iter().filter(own).find_map(|subscription| subscription.time_field.clone());
-            let typed = || {
-                let fields = event.map(|event| event.fields.as_slice()).unwrap_or_default();
-                fields.iter().find(|(_, ty)| *ty == Type::Time).map(|(name, _)| name.clone())
-            };
+            let fields = event.map(|event| event.fields.as_slice()).unwrap_or_default();
+            let mut times = fields.iter().filter(|(_, ty)| *ty == Type::Time).map(|(name, _)| name);
+            let usual = TIME_NAMES.iter().find_map(|usual| times.clone().find(|name| ***name == **usual));
+            let first = times.next();
+            let is_changed = named.is_none() && usual.is_some_and(|usual| Some(usual) != first);
+            let typed = if is_changed && !self.expressions.has_v5_rules() { usual } else { first };
             input.by_arrival = self.subscriptions.iter().filter(own).any(|subscription| subscription.by_arrival);
             input.computed_time = self.subscriptions.iter().filter(own).find_map(|of| of.computed_time.clone());
-            input.time_field = named.or_else(typed).filter(|_| !input.by_arrival && input.computed_time.is_none());
+            input.time_field = named.or(typed.cloned()).filter(|_| !input.by_arrival && input.computed_time.is_none());
             input.times = self.time_notations.get(&input.event).map(|(_, times)| times.clone()).unwrap_or_default();
             let indices =
                 self.subscriptions.iter().enumerate().filter(|(_, subscription)| subscription.event == input.event);
@@ -408,8 +433,10 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
             &self.subscriptions,
             &mut self.expressions,
         );
+        let quotients = self.expressions.quotients.integer_quotients();
+        let Expressions { rules, mut changed_rules, .. } = self.expressions;
         let mut checked = self.expressions.finish();
-        let plan = Plan {
+        let mut plan = Plan {
             version: PLAN_VERSION,
             connectors: checked.connectors,
             subscriptions: self.subscriptions,
@@ -424,11 +451,15 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
             ..Plan::default()
         };
         if !checked.problems.has_errors() {
-            conditions::warn(&plan, &mut checked.problems);
+            if rules == Rules::Current {
+                plan.add_alarm_checks();
+                changed_rules.any |= plan.alarms().any(|(.., alarm)| alarm.checks.is_some());
+            }
+            conditions::check(&plan, &self.with_constants, &mut checked.problems);
             lints::warn_on_untimed_lines(&plan, &mut checked.problems);
             lints::warn_on_fixed_lengths(&plan, &mut checked.problems);
         }
-        (plan, checked.problems)
+        CheckedPlan { plan, problems: checked.problems, quotients, changed_rules }
     }
 
     /// Returns whether the step refers to a declared pattern.

@@ -144,7 +144,8 @@ impl RememberScope<'_> {
         let carries = carries(called.function, name, options.args[2], expressions);
         let checked =
             BoundCall::new(called, name, &args, expressions).and_then(|call| call.check(name, self, expressions));
-        let Some((over, (call, ty))) = over.zip(checked).filter(|_| expressions.error_count() == error_count) else {
+        let Some((over, (call, result))) = over.zip(checked).filter(|_| expressions.error_count() == error_count)
+        else {
             return Some(Resolution::Invalid);
         };
         if call.argument.as_ref().is_some_and(|argument| !argument.outer_locals().is_empty()) {
@@ -156,7 +157,7 @@ impl RememberScope<'_> {
         }
         let after_items = count(if self.is_in_prev { self.items.len() } else { self.types.len() });
         let position = self.add_trailing(Trailing { call, over, has_current, carries, after_items });
-        Some(Resolution::Value(TypedExpr { expr: Expr::Of(Remember::TRAILING, count(position)), ty }))
+        Some(result.of(Expr::Of(Remember::TRAILING, count(position))))
     }
 
     fn add_trailing(&mut self, new: Trailing) -> usize {
@@ -180,12 +181,7 @@ fn carries(function: AggregateFn, name: &Ident, given: Option<&Arg>, expressions
             expressions.report(problem.help("only the values of time_avg, time_in and integral hold over time"));
             false
         }
-        None if function == AggregateFn::TimeAvg => {
-            let message = "time_avg leaves out the value that was in force when its range began";
-            let help = "add carry: true to include it, as a sensor that sends only changes needs, or carry: false";
-            expressions.report(Diagnostic::new("W0531", name.span, message).help(help));
-            false
-        }
+        None if function == AggregateFn::TimeAvg => !expressions.has_v5_rules(),
         None => function.holds_values(),
     }
 }
@@ -234,6 +230,10 @@ impl Scope for RememberScope<'_> {
 
     fn reads_member(&mut self, column: u32, member: &Arc<str>) {
         self.records.reads_member(column, member);
+    }
+
+    fn sent_null(&mut self, column: u32) -> Option<Expr> {
+        self.records.sent_null(column)
     }
 
     fn has_record(&self) -> bool {

@@ -7,8 +7,8 @@ use crate::check::expression::Parameters;
 use crate::check::scope::TypedExpr;
 use crate::check::types;
 use crate::diagnostic::Diagnostic;
-use crate::model::{InputType, MissingValue, Model, ModelInput};
-use crate::plan::{ColumnSource, ColumnSources, Expr, Op, Score};
+use crate::model::{InputType, Model};
+use crate::plan::{ColumnSource, ColumnSources, Op, Score};
 use crate::span::Span;
 use crate::value::{Type, Value};
 use std::sync::Arc;
@@ -33,7 +33,10 @@ impl Chain<'_, '_> {
             return self.invalidate_shape();
         };
         self.check_model_inputs(&model, &values, inputs.value.span);
-        let missing = self.passes_missing(&model, &values, missing);
+        let missing = match missing {
+            Some(arg) => self.expressions.flag("missing", &arg.value) == Some(true),
+            None => !self.expressions.has_v5_rules(),
+        };
         let selected = match classes {
             Some(classes) => self.outputs_by_class(&model, names.len(), &classes.value),
             None => Some(self.outputs_by_position(&model, &names, outputs.value.span)),
@@ -106,38 +109,12 @@ impl Chain<'_, '_> {
         }
     }
 
-    /// Returns the value of `missing:`, and warns if it does not suit the model.
-    fn passes_missing(&mut self, model: &Model, values: &[(TypedExpr, Span)], arg: Option<&Arg>) -> bool {
-        let is_handled = |input: &ModelInput| input.missing == MissingValue::Handled;
-        let Some(arg) = arg else {
-            let mut inputs = model.inputs.iter().zip(values);
-            if let Some((_, (_, span))) =
-                inputs.find(|(input, (value, _))| is_handled(input) && may_be_null(&value.expr))
-            {
-                let message = "if this input is null, the outputs are null, although the model handles missing values";
-                let help = "add `missing: true` to let the model score such records, or `missing: false` to keep null";
-                self.expressions.report(Diagnostic::new("W0290", *span, message).help(help));
-            }
-            return false;
-        };
-        let flag = |value: &Value| if let Value::Bool(flag) = value { Some(*flag) } else { None };
-        let missing = self.expressions.expect_constant("missing", &arg.value, "true or false", "without quotes", flag)
-            == Some(true);
-        if missing && model.inputs.iter().all(|input| input.missing == MissingValue::Rejected) {
-            let message = "this model does not handle missing values, so a null input still gives null";
-            let help = "export it with an imputer, or supply a default such as `x ?? 0.0`; skl2onnx omits the branches \
-                        for missing values from decision trees and forests";
-            self.expressions.report(Diagnostic::new("W0292", arg.value.span, message).help(help));
-        }
-        missing
-    }
-
     /// Returns the index of the output for each name.
     fn outputs_by_position(&mut self, model: &Model, names: &[Arc<str>], span: Span) -> Vec<usize> {
         let is_binary = model.is_classifier && model.outputs == 2;
         let first = model.outputs.saturating_sub(names.len());
         if names.len() == model.outputs || (is_binary && names.len() == 1) {
-            self.warn_about_class_names(model, names, first, span);
+            self.check_class_names(model, names, first, span);
         } else {
             let mut help =
                 if is_binary { "or one name, for the second class" } else { "one for each class or target, in order" }
@@ -155,8 +132,8 @@ impl Chain<'_, '_> {
         (first..first + names.len()).collect()
     }
 
-    /// Warns if an output is named after a class other than its own. `first` is the output of the first name.
-    fn warn_about_class_names(&mut self, model: &Model, names: &[Arc<str>], first: usize, span: Span) {
+    /// Reports E0804 if an output is named after a class other than its own. `first` is the output of the first name.
+    fn check_class_names(&mut self, model: &Model, names: &[Arc<str>], first: usize, span: Span) {
         let mut meant = Vec::new();
         let mut message = None;
         for (name, class) in names.iter().zip(model.classes.iter().skip(first)) {
@@ -164,7 +141,7 @@ impl Chain<'_, '_> {
             let named = candidates.find(|class| class.eq_ignore_ascii_case(name)).unwrap_or(class);
             if named != class {
                 message.get_or_insert_with(|| {
-                    format!("output {name} gets the score of class {class:?}, not of {named:?}")
+                    format!("output {name} would get the score of class {class:?}, not of {named:?}")
                 });
             }
             meant.push(named);
@@ -174,7 +151,7 @@ impl Chain<'_, '_> {
                 "outputs are assigned by position; add `classes: [{}]` to select them by class",
                 listed(&meant)
             );
-            self.expressions.report(Diagnostic::new("W0291", span, message).help(help));
+            self.expressions.report(Diagnostic::new("E0804", span, message).help(help));
         }
     }
 
@@ -212,14 +189,6 @@ impl Chain<'_, '_> {
             selected.push(output);
         }
         Some(selected)
-    }
-}
-
-fn may_be_null(expr: &Expr) -> bool {
-    match expr {
-        Expr::Const(value) => matches!(value, Value::Null),
-        Expr::Coalesce(_, default) => may_be_null(default),
-        _ => true,
     }
 }
 

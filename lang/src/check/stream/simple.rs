@@ -9,7 +9,7 @@ use crate::check::expression::{Expressions, Parameters};
 use crate::check::scope::Scope;
 use crate::check::suggestion::did_you_mean;
 use crate::diagnostic::Diagnostic;
-use crate::plan::{AlertPart, Expr, Op};
+use crate::plan::{AlertPart, Expr, Key, Op};
 use crate::span::Span;
 use crate::value::Value;
 use std::sync::Arc;
@@ -43,7 +43,10 @@ impl Chain<'_, '_> {
         let mut on_full = None;
         for arg in args {
             match &arg.name {
-                None => by.push(self.check(&arg.value).expr),
+                None => {
+                    self.expressions.quotients.need_integer(arg.value.span, "a key");
+                    by.push(self.check(&arg.value).expr);
+                }
                 Some(name) if &*name.name == "within" => {
                     within = self.expressions.positive_duration("within", &arg.value);
                 }
@@ -72,6 +75,17 @@ impl Chain<'_, '_> {
             self.graph.need_whole(self.record.node);
         }
         let per_window = self.stage == ChainStage::Windowed;
+        // A window releases the records of one key at a time.
+        let has_keys = self.partition.as_ref().is_some_and(|partition| partition.after_window || !per_window);
+        let mut keys =
+            Vec::from_iter(if has_keys { self.selection_keys() } else { Vec::new() }.into_iter().map(|key| key.value));
+        let columns = &self.graph.layouts[self.graph.layout_of(self.record.node) as usize].columns;
+        let is_of_record = |key: &Expr| key.columns().iter().all(|column| !columns[*column as usize].hidden);
+        keys.retain(|key| if by.is_empty() { !is_of_record(key) } else { !by.contains(key) });
+        if by.is_empty() && !keys.is_empty() {
+            by.push(Expr::Record);
+        }
+        by.extend(keys.iter().cloned());
         if !(per_window && self.corrects && !self.follows("aggregate")) {
             if within.is_none() && !per_window && on_full.is_none() {
                 let message = "distinct without within: its state grows with every new value";
@@ -83,7 +97,10 @@ impl Chain<'_, '_> {
                 self.expressions.report(problem.help("remove it: within: already expires old values"));
             }
             let forgets = on_full == Some("forget") && within.is_none();
-            return self.push_passthrough(Op::Distinct { by, within, per_window, corrected: None, forgets }, word.span);
+            return self.push_passthrough(
+                Op::Distinct { by, within, per_window, corrected: None, forgets, keys: keys.len() },
+                word.span,
+            );
         }
         // A late record arrives on its own, after the window's earlier records, so the window must be part of the key.
         if by.is_empty() {
@@ -92,7 +109,7 @@ impl Chain<'_, '_> {
         by.extend([Expr::WindowStart, Expr::WindowEnd]);
         by.extend(self.window.iter().flat_map(|window| &window.keys).map(|(key, _)| key.value.clone()));
         self.push_passthrough(
-            Op::Distinct { by, within: None, per_window: false, corrected: Some(0), forgets: false },
+            Op::Distinct { by, within: None, per_window: false, corrected: Some(0), forgets: false, keys: 0 },
             word.span,
         );
     }
@@ -102,14 +119,27 @@ impl Chain<'_, '_> {
         let Some(n) = bound.args[0] else { return };
         let zero = matches!(n.value.kind, ExprKind::Int(0)).then_some(0);
         if let Some(n) = zero.or_else(|| self.expressions.positive_integer("limit", &n.value)) {
-            self.push_passthrough(Op::Limit(n), word.span);
+            self.keep_first(n, word.span);
         }
     }
 
     pub(super) fn first(&mut self, word: &Ident, args: &[Arg]) {
         if self.bind(word, &[], 0, args).ok {
-            self.push_passthrough(Op::Limit(1), word.span);
+            self.keep_first(1, word.span);
         }
+    }
+
+    fn keep_first(&mut self, n: u64, span: Span) {
+        let key = self.selection_keys();
+        self.push_passthrough(if key.is_empty() { Op::Limit(n) } else { Op::KeyedLimit { n, key } }, span);
+    }
+
+    /// Returns the keys of a `.distinct` or `.limit`.
+    fn selection_keys(&mut self) -> Vec<Key> {
+        if self.partition.is_none() || self.expressions.has_v5_rules() {
+            return Vec::new();
+        }
+        self.state_keys().into_iter().map(|(key, _)| key).collect()
     }
 
     pub(super) fn print(&mut self, word: &Ident, args: &[Arg]) {

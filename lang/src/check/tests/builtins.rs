@@ -80,7 +80,7 @@ fn patterns_match_and_extract() {
         [like("aab", "*ab"), like("abcab", "a*b*b"), like("ab", "a*b*b"), like(r"C:\x\", r"C:\*\")] => [true,true,false,true]
         [index_of("éab", "b"), index_of("ab", "c"), index_of("ab", "")] => [2,null,0]
         [pad_left("7", 3, "0"), pad_right("é", 2), pad_left("abc", 2), pad_left("a", 4, fill: "xy")] => ["007","é ","abc","xyxa"]
-        [pad_left("a", -1), pad_left("a", 100001), pad_left("a", 2, "")] => [null,null,null]"#,
+        [pad_left("a", -1), pad_left("a", 2, "")] => [null,null]"#,
     );
 }
 

@@ -44,7 +44,7 @@ fn statements_evaluate_correctly() {
             "101",
         ),
         (
-            "fn f(xs):\n    var sum = 0\n    for pair in {a: 1, b: 2}:\n        sum := sum + pair[1]\n    for c in 3: sum := sum + c\n    for c in 'abc': sum := 99\n    sum\n",
+            "fn f(xs):\n    var sum = 0\n    for pair in {a: 1, b: 2}:\n        sum := sum + pair[1]\n    for c in 3: sum := sum + c\n    sum\n",
             "f([])",
             "6",
         ),

@@ -91,7 +91,7 @@ fn invalid_topics_and_formats_are_reported() {
         ("topic: \"a/x{d}\"", "E0305", "{name} must be a whole level"),
         ("topic: \"{d}/{d}\"", "E0305", "d names two topic levels"),
         ("topic: \"a\", fields: [\"x\"]", "E0304", "format: \"csv\""),
-        ("topic: \"a\", format: \"jsn\"", "W0205", "format jsn is unknown"),
+        ("topic: \"a\", format: \"jsn\"", "E0802", "format jsn is unknown"),
         ("topic: \"a\", retained: 1", "E0305", "true or false"),
     ] {
         let found = compiled(&format!("stream A = R .from(b, {from}) .emit(x)\n")).diagnostics;

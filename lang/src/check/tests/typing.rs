@@ -6,7 +6,8 @@ use super::{expression_errors, expression_type};
 fn operator_result_types() {
     for (expr, ty) in [
         ("i + j", "int"),
-        ("i / j", "int"),
+        ("i / j", "float"),
+        ("to_int(i / j)", "int"),
         ("i ** j", "int"),
         ("i + f", "float"),
         ("-f", "float"),

@@ -262,6 +262,7 @@ impl<S: ByteSource> FileMerge<S> {
             file.reader.limit(waits.then_some(FIRST_ROWS));
             let Some(part) = file.reader.next(|reader| file.source.supply(reader))? else { break };
             let (decoder, reading) = self.timer.decoder();
+            file.reader.require_columns(decoder, Some(reading))?;
             let notes = file.reader.notes(&file.name, decoder, Some(reading));
             for note in notes.iter().filter(|note| !is_columnar || self.logged.insert(note.replace(&*file.name, ""))) {
                 (self.log)(note);

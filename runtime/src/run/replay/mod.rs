@@ -298,6 +298,7 @@ impl ReplayShared {
             reader.spare = self.spare.lock().pop();
         }
         let part = reader.next(|reader| bytes.supply(reader));
+        let part = part.and_then(|part| reader.require_columns(&state.decoder, None).and(Ok(part)));
         let part = part.map_err(|error| InputError::Text { name: self.name.clone(), error })?;
         self.report_format(reader, &state.decoder, part.as_ref());
         let read = match reader.share_of_rows().zip(self.total) {

@@ -162,7 +162,7 @@ pub static FEATURES: &[Feature] = &[
     feature(&[Ordered], "stream $S = $IN $BY $SUMS"),
     feature(&[Ordered], "stream $S = $IN .distinct(k, v) .emit(k, v, id)"),
     feature(&[Ordered], "stream $S = $IN .distinct(k, within: $D) .emit(k, v, id)"),
-    feature(&[Ordered, MixesKeys], "stream $S = $IN .limit(15) .emit(k, v, id)"),
+    feature(&[Ordered, MixesKeys], "stream $S = $IN $BY .limit(15) .emit(k, v, id)"),
     feature(&[Sorts, Counts, Ordered], "stream $S = $IN $BY .remember(p: prev(id)) .emit(k, v, id, p, n: 1)"),
     feature(&[Sorts, Counts, Ordered], "stream $S = $IN $BY .remember(p: prev(id)) .ttl($D) .emit(k, v, id, p, n: 1)"),
     feature(

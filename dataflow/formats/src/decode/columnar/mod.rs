@@ -22,7 +22,7 @@ use super::tables::TIME_NAMES;
 use crate::codec::write_member;
 use rarog_columns::batch::whole::RecordText;
 use rarog_columns::json::texts::ChunkTexts;
-use rarog_columns::json::token::{self, JsonToken};
+use rarog_columns::json::token::{self, JsonKind, JsonToken};
 use rarog_columns::span::StrSpan;
 use rarog_plan::plan::ROW_MEMBER;
 use std::borrow::Cow;
@@ -135,7 +135,11 @@ impl ColumnBatch {
         let mut json = String::from("{");
         let has = |index: usize| self.shapes.as_ref().is_none_or(|of| of.has_column[of.of_rows[row]][index]);
         for (index, name) in self.names.iter().enumerate().filter(|(index, name)| has(*index) && is_wanted(name)) {
-            write_member(&mut json, name, self.columns[index].token(row, &self.text), &texts);
+            // An empty cell is a field that the record lacks.
+            let token = self.columns[index].token(row, &self.text);
+            if token.kind != JsonKind::Null {
+                write_member(&mut json, name, token, &texts);
+            }
         }
         json
     }
@@ -155,6 +159,10 @@ impl ColumnBatch {
 impl RecordText for ColumnBatch {
     fn json(&self, span: Range<usize>) -> Cow<'_, str> {
         (self.members(span.start, |_| true) + "}").into()
+    }
+
+    fn is_tabular(&self) -> bool {
+        true
     }
 
     fn size(&self) -> usize {

@@ -4,6 +4,7 @@ use crate::decode::csv::WantedColumns;
 use crate::decode::decoder::Decoder;
 use crate::decode::reading::TopicReading;
 use crate::decode::tables::{InputField, InputTable, NAMED, TIME_NAMES};
+use crate::decode::vital_fields::VitalFields;
 use rarog_plan::plan::MessageForm;
 use rarog_plan::value::Type;
 use std::collections::{HashMap, HashSet};
@@ -35,6 +36,7 @@ struct RequiredColumns {
     event: Arc<str>,
     fields: Vec<Arc<str>>,
     needs_default_time: bool,
+    vital: VitalFields,
 }
 
 impl ColumnRequest {
@@ -51,9 +53,14 @@ impl ColumnRequest {
         self.used_as_text.contains(name)
     }
 
+    /// See [`VitalFields::require`].
+    pub fn require(&self, names: &[&str]) -> Result<(), String> {
+        self.untyped.as_ref().map_or(Ok(()), |required| required.vital.require(names, false))
+    }
+
     /// Returns warnings about a file with the columns `names`, of which `times` are timestamps.
     pub fn warnings(&self, names: &[&str], times: &[&str]) -> Vec<String> {
-        let Some(RequiredColumns { event, fields, needs_default_time }) = &self.untyped else { return Vec::new() };
+        let Some(RequiredColumns { event, fields, needs_default_time, .. }) = &self.untyped else { return Vec::new() };
         let missing: Vec<&str> = fields.iter().map(|field| &**field).filter(|field| !names.contains(field)).collect();
         let mut warnings = Vec::new();
         if !missing.is_empty() {
@@ -100,6 +107,7 @@ impl Decoder {
             };
             Some(RequiredColumns {
                 event: table.event.clone(),
+                vital: VitalFields::of(table, form),
                 fields: table.fields.iter().filter(is_required).map(|field| field.name.clone()).collect(),
                 needs_default_time: table.needs_time
                     && table.time_name.is_none()

@@ -6,6 +6,7 @@
 use super::{CellContent, CsvLayout, DeclaredCell};
 use crate::decode::reading::FormReading;
 use crate::decode::tables::{InputField, InputTable, InputTables, TIME_NAMES};
+use crate::decode::vital_fields::VitalFields;
 use rarog_plan::plan::{CHANGE_MEMBER, Plan, TABLE_MEMBER};
 use rarog_plan::value::Type;
 use std::collections::BTreeMap;
@@ -83,7 +84,22 @@ impl CsvLayout {
         self
     }
 
-    /// Returns an error message if the event requires fields that neither a column nor the path has.
+    /// See [`VitalFields::require`].
+    pub(in crate::decode) fn require(
+        &self,
+        input: &InputTable,
+        reading: &FormReading,
+        is_live: bool,
+    ) -> Result<(), String> {
+        let names = Vec::from_iter(self.columns.iter().map(|column| &*column.name));
+        // The rows of other event types have other fields.
+        if names.contains(&TYPES[0]) || names.contains(&TYPES[1]) && self.event.is_none() {
+            return Ok(());
+        }
+        VitalFields::of(input, reading).require(&names, is_live)
+    }
+
+    /// Returns a warning if the event requires fields that neither a column nor the path has.
     pub(in crate::decode) fn missing(&self, input: &InputTable, reading: &FormReading) -> Option<String> {
         let has = |field: &InputField| {
             self.columns.iter().any(|column| column.name == field.name) || reading.has_path_field(&field.name)

@@ -302,6 +302,10 @@ impl RecordText for CsvChunk {
         json.into()
     }
 
+    fn is_tabular(&self) -> bool {
+        true
+    }
+
     fn size(&self) -> usize {
         self.text.len()
     }

@@ -79,8 +79,14 @@ pub fn plan(inputs: &[TestInput]) -> Plan {
                 plan.nodes.push(Node { op: Op::Filter(member), inputs: vec![input], layout: id, stream: 0, span });
             }
             if of.timed {
-                let op =
-                    Op::Distinct { by: vec![], within: Some(1), per_window: false, corrected: None, forgets: false };
+                let op = Op::Distinct {
+                    by: vec![],
+                    within: Some(1),
+                    per_window: false,
+                    corrected: None,
+                    forgets: false,
+                    keys: 0,
+                };
                 plan.nodes.push(Node { op, inputs: vec![input], layout: id, stream: 0, span });
             }
         }

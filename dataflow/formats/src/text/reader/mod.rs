@@ -213,6 +213,14 @@ impl FileReader {
         FileReader { format: self.format.or(has_lines.then_some(TextFormat::Lines)), codec, ..self }
     }
 
+    /// Fails if the format that has just been detected lacks a key or the event time. Call before taking the notes.
+    pub fn require_columns(&self, decoder: &Decoder, reading: Option<&TopicReading>) -> io::Result<()> {
+        let (Some(form), Some(_)) = (self.form(), &self.detection_note) else { return Ok(()) };
+        decoder
+            .require_columns(reading, &form.syntax)
+            .map_err(|cause| io::Error::new(io::ErrorKind::InvalidData, cause))
+    }
+
     /// Takes the note on the detected format, and a warning if columns are missing. `reading` is `None` for a file that
     /// replaces all sources.
     pub fn notes(&mut self, name: &str, decoder: &Decoder, reading: Option<&TopicReading>) -> Vec<String> {

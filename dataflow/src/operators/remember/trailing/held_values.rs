@@ -82,16 +82,15 @@ impl HeldValues {
     }
 
     pub fn result(&mut self, values: &Covered, covered: Range<u64>) -> Value {
-        let current = values.end - 1;
         let carried = values.carried_into.map(|range| HeldPeriod {
             level: self.carried,
             start: match range {
-                TrailingRange::Duration(ns) => values.time(current).saturating_sub(ns),
+                TrailingRange::Duration(ns) => values.now.saturating_sub(ns),
                 TrailingRange::Records(_) => values.time(covered.start),
             },
-            end: values.time(self.changes.front().copied().unwrap_or(current)),
+            end: self.changes.front().map_or(values.now, |change| values.time(*change)),
         });
-        let last = self.changes.back().map(|change| values.period(*change, current));
+        let last = self.changes.back().map(|change| HeldPeriod { end: values.now, ..values.period(*change, *change) });
         for period in carried.into_iter().chain(last) {
             self.count(period, 1);
         }

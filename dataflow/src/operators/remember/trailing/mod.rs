@@ -63,6 +63,27 @@ struct CallState {
     summary: CallSummary,
 }
 
+impl CallState {
+    /// Moves the range to its new end, and returns the result.
+    #[inline(always)]
+    fn advance(&mut self, call: &Trailing, values: &Covered) -> Value {
+        let CallState { covered, summary } = self;
+        while covered.end < values.end - u64::from(!call.has_current) {
+            summary.add(values, covered.end);
+            covered.end += 1;
+        }
+        let has_left = |covered: &Range<u64>| match call.over {
+            TrailingRange::Duration(ns) => values.time(covered.start).abs_diff(values.now) >= ns.unsigned_abs(),
+            TrailingRange::Records(n) => covered.end - covered.start > n,
+        };
+        while !covered.is_empty() && has_left(covered) {
+            summary.remove(values, covered.start);
+            covered.start += 1;
+        }
+        summary.result(values, covered.clone())
+    }
+}
+
 heap_size!(Trail { retained, calls });
 heap_size!(RetainedRecords { times, series });
 heap_size!(CallState { summary });
@@ -161,6 +182,11 @@ impl TrailingCalls {
         Box::new(Trail { calls: self.calls.iter().map(state).collect(), retained, end })
     }
 
+    pub fn empty_trail(&self, complete_from: i64) -> Box<Trail> {
+        let series = self.arguments.iter().map(|_| Series::default()).collect();
+        self.trail(RetainedRecords { complete_from, times: BlockQueue::default(), series })
+    }
+
     pub fn restore(&self, saved: SavedTrail) -> Result<Box<Trail>, SnapshotError> {
         let retained = saved.0.into_owned();
         let RetainedRecords { times, series, .. } = &retained;
@@ -186,11 +212,7 @@ impl TrailingCalls {
     pub fn begin<'t>(&'t mut self, trail: &'t mut Option<Box<Trail>>, time: i64, w: i64) -> RecordStep<'t> {
         let trail = trail.get_or_insert_with(|| {
             let may_have_expired = self.own_expiry.is_some_and(|expiry| self.earliest.saturating_add(expiry) <= w);
-            self.trail(RetainedRecords {
-                complete_from: if may_have_expired { w } else { i64::MIN },
-                times: BlockQueue::default(),
-                series: self.arguments.iter().map(|_| Series::default()).collect(),
-            })
+            self.empty_trail(if may_have_expired { w } else { i64::MIN })
         });
         self.earliest = self.earliest.min(time);
         let RetainedRecords { complete_from, times, .. } = &mut trail.retained;
@@ -199,6 +221,49 @@ impl TrailingCalls {
         times.push_back(newest);
         trail.end += 1;
         RecordStep { calls: self, trail, time: newest, next: 0 }
+    }
+
+    /// Returns the results of a key at a time after its last record, by [`Remember::trailing`].
+    pub fn pass_time(&mut self, trail: &mut Trail, time: i64) -> &[Value] {
+        for (index, result) in Vec::from_iter(self.results_at(trail, time)) {
+            self.results[index] = result;
+        }
+        RecordStep { calls: self, trail, time, next: 0 }.finish();
+        &self.results
+    }
+
+    /// Moves the ranges of a trail to a time.
+    pub fn skip_departed(&self, trail: &mut Trail, time: i64) {
+        self.results_at(trail, time).count();
+    }
+
+    fn results_at(&self, trail: &mut Trail, time: i64) -> impl Iterator<Item = (usize, Value)> {
+        let Trail { retained: RetainedRecords { times, series, .. }, end, calls: states } = trail;
+        let now = times.back().map_or(time, |newest| time.max(newest));
+        self.calls.iter().zip(states).map(move |(Call { plan, index, series: own, .. }, state)| {
+            let carried_into = plan.carries.then_some(plan.over);
+            let values =
+                Covered { function: plan.call.function, carried_into, series: &series[*own], times, end: *end, now };
+            (*index, state.advance(plan, &values))
+        })
+    }
+
+    /// Returns each call with a range of time, and the time at which the oldest record that it covers leaves that.
+    pub fn departures<'t>(&'t self, trail: &'t Trail) -> impl Iterator<Item = (&'t Trailing, Option<i64>)> {
+        let times = &trail.retained.times;
+        self.calls.iter().zip(&trail.calls).filter_map(|(call, CallState { covered, .. })| {
+            let TrailingRange::Duration(ns) = call.plan.over else { return None };
+            let oldest =
+                (covered.start < trail.end).then(|| times.get(times.len() - (trail.end - covered.start) as usize));
+            Some((&call.plan, oldest.map(|oldest| oldest.saturating_add(ns))))
+        })
+    }
+
+    /// Forgets what the last batch has found, if another operator reports it.
+    pub fn discard_findings(&mut self) {
+        for call in &mut self.calls {
+            call.irregular.clear();
+        }
     }
 
     /// Reports what the last batch has found.
@@ -246,26 +311,13 @@ impl RecordStep<'_> {
                 series.push(arguments[call.series].as_ref().map(|argument| argument.eval(evaluator, &record)));
             }
             let carried_into = call.plan.carries.then_some(call.plan.over);
-            let values = Covered { function, carried_into, series, times, end: *end };
+            let values = Covered { function, carried_into, series, times, end: *end, now: self.time };
             if skipped_values::may_skip(function.accumulator()) && series.has_other_than_numbers()
                 || call.terms.is_some() && values.get(*end - 1) == Value::Null
             {
                 call.irregular.push(values.get(*end - 1));
             }
-            let CallState { covered, summary } = &mut states[self.next];
-            while covered.end < *end - u64::from(!call.plan.has_current) {
-                summary.add(&values, covered.end);
-                covered.end += 1;
-            }
-            let has_left = |covered: &Range<u64>| match call.plan.over {
-                TrailingRange::Duration(ns) => values.time(covered.start).abs_diff(self.time) >= ns.unsigned_abs(),
-                TrailingRange::Records(n) => covered.end - covered.start > n,
-            };
-            while !covered.is_empty() && has_left(covered) {
-                summary.remove(&values, covered.start);
-                covered.start += 1;
-            }
-            results[call.index] = summary.result(&values, covered.clone());
+            results[call.index] = states[self.next].advance(&call.plan, &values);
             self.next += 1;
         }
         results

@@ -26,6 +26,8 @@ pub struct Covered<'t> {
     pub times: &'t BlockQueue<i64>,
     /// The position after the current record.
     pub end: u64,
+    /// The end of the range.
+    pub now: i64,
 }
 
 impl Covered<'_> {

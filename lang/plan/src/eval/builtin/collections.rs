@@ -1,11 +1,12 @@
 //! Array and map functions.
 
 use crate::eval::access::{array, index, range_array, set, unique};
+use crate::eval::effort::within_limit;
 use crate::eval::nesting::{VALUE_ITEMS, elements_fit};
-use crate::eval::ops::contains;
+use crate::eval::ops::{binary, contains};
 use crate::eval::order::compare;
 use crate::eval::sum::Sum;
-use crate::plan::Builtin;
+use crate::plan::{BinOp, Builtin};
 use crate::value::{Value, range};
 use std::mem::take;
 use std::sync::Arc;
@@ -22,6 +23,8 @@ pub(super) fn call(function: Builtin, args: &mut [Value]) -> Option<Value> {
         (Builtin::Pop, [Value::Array(items)]) => Some(changed(items, |items| drop(items.pop()))),
         (Builtin::Sort, [Value::Array(items)]) => sort(items),
         (Builtin::Unique, [Value::Array(items)]) => Some(Value::Array(Arc::new(unique(items)))),
+        (Builtin::Sum, [Value::Array(items)]) if let Some(ns) = durations(items) => Some(as_duration(&ns.value())),
+        (Builtin::Avg, [Value::Array(items)]) if let Some(ns) = durations(items) => Some(as_duration(&ns.mean())),
         (Builtin::Sum, [Value::Array(items)]) => Some(sum(items).value()),
         (Builtin::Avg, [Value::Array(items)]) => Some(sum(items).mean()),
         (Builtin::Contains, [collection, value]) => Some(contains(value, collection)),
@@ -51,7 +54,7 @@ fn changed(items: &mut Arc<Vec<Value>>, change: impl FnOnce(&mut Vec<Value>)) ->
 }
 
 fn push(items: &mut Arc<Vec<Value>>, element: Value) -> Option<Value> {
-    let fits = items.len() < VALUE_ITEMS && elements_fit([&element].into_iter());
+    let fits = within_limit(items.len() < VALUE_ITEMS) && elements_fit([&element].into_iter());
     fits.then(|| changed(items, |items| items.push(element)))
 }
 
@@ -88,4 +91,21 @@ fn sum(items: &[Value]) -> Sum {
         sum.add(item);
     }
     sum
+}
+
+/// Returns the sum in ns of an array that has durations, and nothing else but nulls.
+fn durations(items: &[Value]) -> Option<Sum> {
+    let mut sum = Sum::default();
+    for item in items {
+        match item {
+            Value::Duration(ns) => sum.add_int(*ns),
+            Value::Null => {}
+            _ => return None,
+        }
+    }
+    (sum.count() > 0).then_some(sum)
+}
+
+fn as_duration(ns: &Value) -> Value {
+    binary(BinOp::Mul, ns, &Value::Duration(1))
 }

@@ -2,6 +2,7 @@
 
 use super::unpack::BinaryLayout;
 use crate::eval::access::{array, map};
+use crate::eval::effort::within_limit;
 use crate::eval::nesting::{VALUE_ITEMS, is_bounded};
 use crate::eval::ops::finite;
 use crate::plan::Builtin;
@@ -66,7 +67,8 @@ fn from_json(json: &RawValue, depth: usize) -> Option<Value> {
 }
 
 fn from_bytes(bytes: Vec<u8>) -> Option<Value> {
-    (bytes.len() <= VALUE_ITEMS).then(|| array(bytes.into_iter().map(|byte| Value::Int(byte.into())).collect()))
+    within_limit(bytes.len() <= VALUE_ITEMS)
+        .then(|| array(bytes.into_iter().map(|byte| Value::Int(byte.into())).collect()))
 }
 
 fn to_bytes(value: &Value) -> Option<Cow<'_, [u8]>> {

@@ -20,6 +20,7 @@ pub(super) fn call(function: Builtin, args: &mut [Value]) -> Option<Value> {
         (Builtin::ToTimestamp, [Value::Int(ms)]) => ms.checked_mul(NS_PER_MS).map(Value::Time),
         (Builtin::ToTimestamp, [value @ Value::Str(_)]) => readable_time(value).map(Value::Time),
         (Builtin::Seconds, [Value::Duration(ns)]) => Some(Value::Float(*ns as f64 / 1e9)),
+        (Builtin::Nanos, [Value::Duration(ns)]) => Some(Value::Int(*ns)),
         (Builtin::Millis, [Value::Duration(ns) | Value::Time(ns)]) => Some(Value::Int(*ns / NS_PER_MS)),
         (Builtin::Coalesce | Builtin::IfNull, args) => args.iter_mut().find(|arg| **arg != Value::Null).map(take),
         (Builtin::TypeOf, [value]) => Some(Value::Str(type_of(value).into())),

@@ -53,8 +53,8 @@ pub(super) fn try_call(function: Builtin, args: &mut [Value]) -> Result<Value, S
         | Values | RangeFn => collections::call(function, args),
         Trim | Lower | Upper | StartsWith | EndsWith | Split | Replace | Substring | Join | Concat | ToString
         | IndexOf | PadLeft | PadRight => texts::call(function, args),
-        ToInt | ToFloat | ToTimestamp | Seconds | Millis | TypeOf | IsNull | IsInt | IsFloat | IsString | IsBool
-        | IsArray | IsMap | Coalesce | IfNull => kinds::call(function, args),
+        ToInt | ToFloat | ToTimestamp | Seconds | Millis | Nanos | TypeOf | IsNull | IsInt | IsFloat | IsString
+        | IsBool | IsArray | IsMap | Coalesce | IfNull => kinds::call(function, args),
         Year | Month | Day | Weekday | Hour | Minute | Second | FormatTime | ParseTime | StartOf | AddTime => {
             times::call(function, args)
         }

@@ -4,6 +4,7 @@ use super::cache::{CompiledCache, MAX_KEY_BYTES};
 use super::searches::{SearchLimit, all_matches};
 use crate::eval::access::{array, map};
 use crate::eval::effort;
+use crate::eval::effort::within_limit;
 use crate::eval::nesting::TEXT_BYTES;
 use crate::plan::Builtin;
 use crate::value::Value;
@@ -42,7 +43,7 @@ pub fn group_index(regex: &Regex, group: Option<&Value>) -> Option<usize> {
 pub(super) fn call(function: Builtin, args: &[Value]) -> Option<Value> {
     let [Value::Str(text), Value::Str(pattern), rest @ ..] = args else { return None };
     if function == Builtin::Like {
-        return (pattern.len() <= WILDCARD_BYTES).then(|| Value::Bool(like(text, pattern)));
+        return within_limit(pattern.len() <= WILDCARD_BYTES).then(|| Value::Bool(like(text, pattern)));
     }
     let regex = cached(pattern)?;
     match (function, rest) {
@@ -54,7 +55,7 @@ pub(super) fn call(function: Builtin, args: &[Value]) -> Option<Value> {
             let names = regex.capture_names().enumerate().skip(1);
             // Groups can overlap, so their total length is not bounded by that of the text.
             let bytes: usize = found.iter().skip(1).flatten().map(|group| group.len()).sum();
-            (bytes <= TEXT_BYTES)
+            within_limit(bytes <= TEXT_BYTES)
                 .then(|| map(names.map(|(index, name)| (key(index, name), group(&found, index))).collect()))
         }
         _ => None,
@@ -135,7 +136,8 @@ fn replace(regex: &Regex, text: &str, by: &str) -> Result<Option<Value>, SearchL
     for found in all_matches(regex, text) {
         let found = found?;
         let whole = found.get_match();
-        if references.saturating_mul(whole.len()).saturating_add(replaced.len() + by.len()) > TEXT_BYTES {
+        if !within_limit(references.saturating_mul(whole.len()).saturating_add(replaced.len() + by.len()) <= TEXT_BYTES)
+        {
             return Ok(None);
         }
         replaced.push_str(&text[std::mem::replace(&mut end, whole.end())..whole.start()]);

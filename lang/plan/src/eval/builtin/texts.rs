@@ -1,6 +1,7 @@
 //! String functions.
 
 use crate::eval::access::{RANGE_LEN, array, characters};
+use crate::eval::effort::within_limit;
 use crate::eval::nesting::{TEXT_BYTES, is_bounded};
 use crate::plan::Builtin;
 use crate::value::Value;
@@ -44,7 +45,7 @@ fn padding(text: &str, width: i64, fill: &[Value]) -> Option<String> {
         [Value::Str(fill)] if !fill.is_empty() => fill,
         _ => return None,
     };
-    let width = u64::try_from(width).ok().filter(|width| *width <= RANGE_LEN)? as usize;
+    let width = u64::try_from(width).ok().filter(|width| within_limit(*width <= RANGE_LEN))? as usize;
     Some(fill.chars().cycle().take(width.saturating_sub(text.chars().count())).collect())
 }
 
@@ -66,7 +67,7 @@ fn replace(text: &str, old: &str, new: &str) -> Option<Value> {
     let growth = new.len().saturating_sub(old.len());
     let fits =
         growth == 0 || text.matches(old).count().saturating_mul(growth) <= TEXT_BYTES - text.len().min(TEXT_BYTES);
-    fits.then(|| str_value(text.replace(old, new)))
+    within_limit(fits).then(|| str_value(text.replace(old, new)))
 }
 
 /// Returns the characters `from..to`, with both bounds clamped to the string.
@@ -85,7 +86,7 @@ fn join(items: &[Value], separator: &str) -> Option<Value> {
             return None;
         }
         write_text(&mut text, item);
-        if text.len() > TEXT_BYTES {
+        if !within_limit(text.len() <= TEXT_BYTES) {
             return None;
         }
     }

@@ -214,7 +214,7 @@ impl<'p> EvalMachine<'p> {
     }
 
     fn work(&mut self) -> Value {
-        let mut effort = EffortMeter::new();
+        let mut effort = EffortMeter::start();
         while let Some(task) = self.tasks.pop() {
             self.step(task);
             self.charge_tasks(1 + effort.spent());
@@ -222,7 +222,9 @@ impl<'p> EvalMachine<'p> {
                 return Value::Null;
             }
         }
-        bounded(self.pop())
+        let value = bounded(self.pop());
+        self.limit_hit = effort.has_exceeded();
+        value
     }
 
     pub(super) fn pop(&mut self) -> Value {
@@ -331,7 +333,7 @@ impl<'p> EvalMachine<'p> {
             EvalTask::InRange(included) => {
                 let to = self.pop();
                 let from = self.pop();
-                self.replace(|value| range_contains(&value, range(&from, &to, included)));
+                self.replace(|value| range_contains(&value, &from, &to, included));
             }
             EvalTask::IsNull => self.replace(|value| Value::Bool(value == Value::Null)),
             EvalTask::Range(included) => {

@@ -3,6 +3,7 @@
 use super::expr_text::field;
 use super::{ExprText, encoded};
 use crate::hash::hash128;
+use crate::identity::migrate::earlier_plans;
 use crate::plan::{Expr, Node, NodeId, Op, Plan, Subscription, Table};
 use crate::value::text::to_text;
 use crate::value::{Type, Value};
@@ -10,6 +11,8 @@ use crate::value::{Type, Value};
 /// Returns the hash for the table at `node`, as one of its `.from` reads it.
 pub fn table_definition(plan: &Plan, node: NodeId, subscription: &Subscription) -> u64 {
     let stream = plan.nodes[node as usize].stream;
+    let earlier = if plan.earlier.is_empty() { Vec::new() } else { earlier_plans(plan) };
+    let plan = earlier.first().unwrap_or(plan);
     let mut definition = Vec::new();
     for own in plan.nodes.iter().filter(|other| other.stream == stream) {
         if let Op::Table(table) = &own.op {

@@ -210,7 +210,7 @@ impl IdTable<'_> {
             Op::Join(_) | Op::Sequence(_) | Op::Late { .. } => (0..layout.columns.len()).map(own).collect(),
             Op::Filter(_) | Op::Retype(_) | Op::Window { .. } | Op::Distinct { .. } | Op::Limit(_) => passed(),
             Op::ReleasedFilter(_) | Op::Print(_) | Op::Log { .. } | Op::Reorder { .. } => passed(),
-            Op::Alert { .. } | Op::Send { .. } | Op::Emit => passed(),
+            Op::Alert { .. } | Op::Send { .. } | Op::Emit | Op::KeyedLimit { .. } => passed(),
         }
     }
 
@@ -392,7 +392,7 @@ impl IdText<'_> {
                 self.add(&"reorder");
                 self.key(key);
             }
-            Op::Limit(n) => self.add(&("limit", n)),
+            Op::Limit(n) | Op::KeyedLimit { n, .. } => self.add(&("limit", n)),
             Op::Join(join) => self.join(join),
             // A table is identified by its name, and a view has no state of its own.
             Op::Table(_) | Op::View(_) => self.add(&"table"),

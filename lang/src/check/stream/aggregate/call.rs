@@ -1,10 +1,12 @@
 //! The arguments of an aggregate function, in `.aggregate`, in views and over Kleene steps.
 
+use super::held;
 use crate::ast::{Arg, AstExpr, ExprKind, Ident};
 use crate::check::expression::{Expressions, Parameters};
-use crate::check::scope::Scope;
+use crate::check::scope::{Resolution, Scope, TypedExpr};
+use crate::check::stream::lints;
 use crate::diagnostic::Diagnostic;
-use crate::plan::{AggregateCall, AggregateFn, AggregateName, Expr, ParameterKind};
+use crate::plan::{AggregateCall, AggregateFn, AggregateName, BinOp, Builtin, Expr, ParameterKind};
 use crate::value::{Type, Value};
 
 const FILTER: &str = "where";
@@ -79,22 +81,25 @@ impl<'e> BoundCall<'e> {
         })
     }
 
-    /// Checks the arguments in the scope of the records. Returns the call and the type of its result.
+    /// Checks the arguments in the scope of the records. Returns the call and its result.
     pub fn check(
         self,
         name: &Ident,
         scope: &mut dyn Scope,
         expressions: &mut Expressions,
-    ) -> Option<(AggregateCall, Type)> {
+    ) -> Option<(AggregateCall, CallResult)> {
         let error_count = expressions.error_count();
         let value = self.value.map(|value| match self.function {
             AggregateFn::TimeIn => expressions.condition(value, scope),
             _ => expressions.check(value, scope),
         });
-        let (value, ty) = value.map(|of| (of.expr, of.ty)).unzip();
+        let (mut value, mut ty) = value.map(|of| (of.expr, of.ty)).unzip();
         let by = self.by.map(|by| expressions.check(by, scope).expr);
         let mut filter = self.filter.map(|filter| expressions.condition(filter, scope).expr);
-        let gaps = self.gaps.and_then(|gaps| expressions.flag(GAPS, gaps));
+        let gaps = match self.gaps {
+            Some(gaps) if !expressions.omits_repair() => expressions.flag(GAPS, gaps),
+            _ => None,
+        };
         let function = match self.function.properties().parameter.zip(self.constant) {
             Some((parameter, constant)) => match parameter.kind {
                 ParameterKind::Count(of) => of(expressions.positive_integer(parameter.name, constant)?),
@@ -106,23 +111,41 @@ impl<'e> BoundCall<'e> {
         if expressions.error_count() != error_count {
             return None;
         }
+        use AggregateFn::{Avg, CountValues, Ema, Percentile, Stddev, Sum, TimeAvg};
+        let conversion = match (function, &ty) {
+            (Sum | Avg | Percentile(_) | Stddev | Ema(_) | TimeAvg, Some(Type::Duration))
+                if !expressions.has_v5_rules() =>
+            {
+                value = value.map(|value| Expr::Call(Builtin::Nanos, vec![value]));
+                ty = Some(Type::Int);
+                Some(Type::Duration)
+            }
+            (Sum, Some(Type::Float)) if !expressions.has_v5_rules() => Some(Type::Float),
+            _ => None,
+        };
         if let Some(ty) = &ty {
-            crate::check::stream::lints::warn_on_argument_type(function, name, ty, expressions);
+            lints::check_argument_type(function, name, ty, expressions);
         }
-        if let (Some(filter), None) = (self.filter, gaps)
-            && function.holds_values()
-        {
-            let problem = Diagnostic::new("W0515", filter.span, "the last value also holds while where: is false");
-            expressions.report(problem.help("add gaps: true to leave that time out, or gaps: false to keep it"));
+        if let (CountValues, Some(value)) = (function, self.value) {
+            lints::refuse_counted_condition(value, expressions);
         }
         let mut argument = match function {
             _ if function.holds_values() => {
-                let value = match filter.take_if(|_| gaps == Some(true)) {
-                    Some(filter) => value.map(|of| Expr::If(filter.into(), of.into(), Expr::Const(Value::Null).into())),
+                let value = value?;
+                let mut ends = gaps.map(|gaps| Expr::Const(Value::Bool(gaps)));
+                if gaps.is_none() && !expressions.has_v5_rules() {
+                    match self.filter.zip(filter.as_ref()) {
+                        Some((written, filter)) if held::selects_tag(filter, &[&value]) => {
+                            expressions.report(held::undecided_gaps(written.span, name));
+                        }
+                        _ => ends = Some(held::ends(&value, filter.as_ref(), &mut |column| scope.sent_null(column))),
+                    }
+                }
+                let value = match filter.take_if(|_| ends.is_some() && gaps != Some(false)) {
+                    Some(filter) => Expr::If(filter.into(), value.into(), Expr::Const(Value::Null).into()),
                     None => value,
                 };
-                let gaps = gaps.map(|gaps| Expr::Const(Value::Bool(gaps)));
-                Some(Expr::Array([Expr::EventTime].into_iter().chain(value).chain(gaps).collect()))
+                Some(Expr::Array([Expr::EventTime, value].into_iter().chain(ends).collect()))
             }
             AggregateFn::FirstWhere | AggregateFn::LastWhere => Some(Expr::Array(Vec::from_iter(value))),
             _ if function.ranks() => Some(Expr::Array(by.into_iter().chain(value).collect())),
@@ -132,7 +155,27 @@ impl<'e> BoundCall<'e> {
             let value = argument.unwrap_or(Expr::Const(Value::Bool(true)));
             argument = Some(Expr::If(filter.into(), value.into(), Expr::Const(Value::Null).into()));
         }
-        Some((AggregateCall { function, argument }, function.result_type(&ty.unwrap_or(Type::Any))))
+        let ty = function.result_type(&ty.unwrap_or(Type::Any));
+        Some((AggregateCall { function, argument }, CallResult { ty, conversion }))
+    }
+}
+
+/// Turns the value of a call into that of the expression.
+pub struct CallResult {
+    ty: Type,
+    /// Durations are aggregated in ns, and the sum of no floats is an int.
+    conversion: Option<Type>,
+}
+
+impl CallResult {
+    pub fn of(self, value: Expr) -> Resolution {
+        Resolution::Value(match self.conversion {
+            None => TypedExpr { expr: value, ty: self.ty },
+            Some(ty @ Type::Duration) => {
+                TypedExpr { expr: Expr::Binary(BinOp::Mul, value.into(), Expr::Const(Value::Duration(1)).into()), ty }
+            }
+            Some(ty) => TypedExpr { expr: Expr::Convert(ty.clone(), value.into()), ty },
+        })
     }
 }
 
@@ -159,7 +202,7 @@ fn fraction(name: &str, value: &AstExpr, expressions: &mut Expressions) -> Optio
             (0.0..=1.0).contains(&share).then_some((share, matches!(value, Value::Int(1))))
         })?;
     if is_one {
-        crate::check::stream::lints::warn_on_percentile_one(value, expressions);
+        lints::refuse_percentile_one(value, expressions);
     }
     Some(share)
 }

@@ -2,6 +2,7 @@
 //! constants are visible outside them.
 
 pub(super) mod call;
+pub(super) mod held;
 
 use super::record::{RecordScope, StreamRecord, window_bound};
 use crate::ast::{Arg, AstExpr, Ident};
@@ -100,7 +101,7 @@ impl<'s> AggregateScope<'s> {
         self.in_argument = true;
         let checked = call.check(name, self, expressions);
         self.in_argument = false;
-        let Some((mut call, ty)) = checked else { return Resolution::Invalid };
+        let Some((mut call, result)) = checked else { return Resolution::Invalid };
         // Records are aggregated on arrival, before the lambda is called.
         if call.argument.as_ref().is_some_and(|argument| !argument.outer_locals().is_empty()) {
             let message =
@@ -117,7 +118,7 @@ impl<'s> AggregateScope<'s> {
             self.calls.push(call);
             self.calls.len() - 1
         });
-        Resolution::Value(TypedExpr { expr: Expr::Aggregate(u32::try_from(position).unwrap_or(u32::MAX)), ty })
+        result.of(Expr::Aggregate(u32::try_from(position).unwrap_or(u32::MAX)))
     }
 
     /// Reports a nested aggregate (E0509), unless the call is to the array function of the same name.
@@ -205,6 +206,10 @@ impl Scope for AggregateScope<'_> {
         let all = || format!("there are {}", names.join(", "));
         expressions.report(problem.help(did_you_mean(&name.name, names.iter().copied()).unwrap_or_else(all)));
         Some(Resolution::Invalid)
+    }
+
+    fn sent_null(&mut self, column: u32) -> Option<Expr> {
+        self.records.sent_null(column)
     }
 
     fn has_record(&self) -> bool {

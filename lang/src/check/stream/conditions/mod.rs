@@ -5,13 +5,14 @@ mod solver;
 
 use crate::check::problems::Problems;
 use crate::describe::{ExprNames, constant, duration, input_layout};
-use crate::diagnostic::Diagnostic;
+use crate::diagnostic::{Diagnostic, Severity};
 use crate::eval::interpreter::{EmptyRecord, Evaluator};
-use crate::plan::{Alarm, Element, Expr, Node, NodeId, Op, Plan, Sequence, Window};
+use crate::plan::{Alarm, Element, Expr, Node, NodeId, Op, Plan, Sequence, StreamId, Window};
 use crate::value::Value;
 use facts::{Fact, FactCause, KnownRecords, PeriodTotal, RecordAnalysis, function_ranges};
 use solver::Goal;
 pub(super) use solver::is_possible;
+use std::collections::HashSet;
 
 /// The step budget for evaluating a condition without records.
 const STEPS: u32 = 1000;
@@ -31,9 +32,13 @@ struct ConditionLints<'p> {
     analysis: RecordAnalysis<'p>,
 }
 
-pub fn warn(plan: &Plan, problems: &mut Problems) {
+/// `with_constants` has the streams that read a global. Another value of it may be meant, so they get only warnings.
+pub fn check(plan: &Plan, with_constants: &HashSet<StreamId>, problems: &mut Problems) {
     let lints = ConditionLints { plan, analysis: RecordAnalysis::of(plan) };
+    let mut is_configured = Vec::new();
     for (id, node) in (0..).zip(&plan.nodes) {
+        let reads_constants = with_constants.contains(&node.stream) && !matches!(node.op, Op::Input(_));
+        is_configured.push(reads_constants || node.inputs.iter().any(|input| is_configured[*input as usize]));
         let warnings = match &node.op {
             Op::Filter(condition) if lints.analysis.is_written_filter(node) => vec![lints.filter(node, condition)],
             Op::Alarm(alarm) => vec![lints.alarm(node, alarm), lints.silence(id, node, alarm)],
@@ -41,7 +46,12 @@ pub fn warn(plan: &Plan, problems: &mut Problems) {
             _ => continue,
         };
         for warning in warnings.into_iter().flatten() {
-            problems.report(warning);
+            let is_uncertain = warning.is_refusal() && is_configured[id as usize];
+            problems.report(if is_uncertain {
+                Diagnostic { code: "W0520", severity: Severity::Warning, ..warning }
+            } else {
+                warning
+            });
         }
     }
 }
@@ -64,6 +74,10 @@ fn obstacle(known: &KnownRecords, goals: &[Goal]) -> Option<Obstacle> {
     })
 }
 
+fn checks_ranges(node: &Node) -> bool {
+    matches!(&node.op, Op::Alarm(alarm) if alarm.checks.as_ref().is_some_and(|checks| !checks.ranges.is_empty()))
+}
+
 fn domain(condition: &Expr) -> String {
     match condition {
         Expr::And(a, b) => format!("{} and {}", domain(a), domain(b)),
@@ -77,6 +91,19 @@ fn domain(condition: &Expr) -> String {
 impl ConditionLints<'_> {
     fn input(&self, node: &Node, port: u32) -> &KnownRecords {
         &self.analysis.nodes[node.inputs[port as usize] as usize]
+    }
+
+    /// An alarm that checks its ranges also sees them empty.
+    fn alarm_input(&self, node: &Node) -> KnownRecords {
+        let mut known = self.input(node, 0).clone();
+        if checks_ranges(node) {
+            known.facts.retain(|fact| !matches!(fact.cause, FactCause::NotEmpty(of) if self.is_remember(of)));
+        }
+        known
+    }
+
+    fn is_remember(&self, node: NodeId) -> bool {
+        matches!(self.plan.nodes[node as usize].op, Op::Remember(_))
     }
 
     /// Formats an expression over the records of a node's first input.
@@ -116,20 +143,20 @@ impl ConditionLints<'_> {
     fn explain(&self, obstacle: Obstacle) -> (&'static str, String, String) {
         match obstacle {
             Obstacle::Itself => {
-                ("W0520", "it contradicts itself".into(), "if one of its parts is enough, join them with `or`".into())
+                ("E0822", "it contradicts itself".into(), "if one of its parts is enough, join them with `or`".into())
             }
             Obstacle::Domain(values) => (
-                "W0520",
+                "E0822",
                 format!("the value that it tests is always {values}"),
                 "compare it with one of those values, or change the operator that computes it".into(),
             ),
             Obstacle::Filter(filter) => (
-                "W0520",
+                "E0822",
                 format!("all its records have passed `{}`", self.filter_text(filter)),
                 "remove that filter, or read the records before it".into(),
             ),
             Obstacle::NotEmpty(node) => (
-                "W0506",
+                "E0818",
                 "the count is never 0, because there is no result without a record".into(),
                 format!("{}; or detect missing events with `.alarm(silent: 5m)`", self.with_empty(node)),
             ),
@@ -141,7 +168,8 @@ impl ConditionLints<'_> {
         if matches!(condition, Expr::Const(_)) {
             return None;
         }
-        let known = self.input(node, port);
+        let known =
+            &if matches!(node.op, Op::Alarm(_)) { self.alarm_input(node) } else { self.input(node, port).clone() };
         let (code, reason, help) = self.explain(obstacle(known, &[(&known.translate(condition)?, true)])?);
         Some(Diagnostic::new(code, node.span, format!("{subject}: {reason}")).help(help))
     }
@@ -161,7 +189,7 @@ impl ConditionLints<'_> {
         if let Some(warning) = self.never_true(node, 0, written, "when: never raises this alarm") {
             return Some(warning);
         }
-        let known = self.input(node, 0);
+        let known = &self.alarm_input(node);
         let when = known.translate(written)?;
         let clear = match &alarm.clear {
             Some(Expr::Const(_)) => return None,
@@ -207,12 +235,13 @@ impl ConditionLints<'_> {
                 (reason, help)
             }
         };
-        Diagnostic::new("W0521", node.span, format!("this alarm never clears: {reason}")).help(help)
+        Diagnostic::new("E0823", node.span, format!("this alarm never clears: {reason}")).help(help)
     }
 
     /// W0522: the alarm should change when a count falls to 0, but no record says so.
     fn without_records(&self, node: &Node, alarm: &Alarm, when: &Expr) -> Option<Diagnostic> {
-        let total = |symbol: u32| self.analysis.totals[symbol as usize];
+        let is_checked = |total: &PeriodTotal| checks_ranges(node) && self.is_remember(total.node);
+        let total = |symbol: u32| self.analysis.totals[symbol as usize].filter(|total| !is_checked(total));
         let totals: Vec<PeriodTotal> = when.columns().into_iter().filter_map(total).collect();
         let shortest = totals.iter().min_by_key(|total| total.length)?;
         let at_rest = |is_zero: fn(PeriodTotal) -> bool| {
@@ -233,7 +262,10 @@ impl ConditionLints<'_> {
             return None;
         };
         let cause = match self.plan.nodes[shortest.node as usize].op {
-            Op::Remember(_) => "a trailing aggregate has a result only when a record arrives",
+            Op::Remember(_) => {
+                "a trailing aggregate has a result only when a record arrives, unless it covers that record and the \
+                 alarm follows it with the same keys and without a filter"
+            }
             _ => "an empty window produces no result",
         };
         let message = format!("this alarm {outcome} when its records stop: {cause}");

@@ -118,6 +118,13 @@ impl Search {
                     return self.solve(with(a), tests.clone()) || self.solve(with(b), tests);
                 }
                 (Expr::In(value, list), _) => match (&**list, Outcomes::of(BinOp::Eq, verdict)) {
+                    (Expr::Range(included, from, to), _) if verdict => {
+                        let bounds = [(BinOp::Ge, from), (if *included { BinOp::Le } else { BinOp::Lt }, to)];
+                        let tests = bounds
+                            .into_iter()
+                            .filter_map(|(op, bound)| Some(Test::comparison(value, Outcomes::of(op, true)?, bound)));
+                        tests.chain([Test::Other(condition, verdict)]).collect()
+                    }
                     (Expr::Const(Value::Array(items)), Some(outcomes)) if items.len() < self.steps as usize => {
                         self.steps -= items.len() as u32;
                         let each = items.iter().map(|item| Test::Comparison(value, outcomes, Bound::Value(item)));

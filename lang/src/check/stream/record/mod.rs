@@ -10,7 +10,7 @@ pub(super) mod shape;
 
 use super::aggregate::call::{arity, is_aggregate};
 use super::graph::Graph;
-use super::lints::warn_on_absent_field;
+use super::lints::refuse_absent_field;
 use crate::ast::{Arg, AstExpr, ExprKind, Ident};
 use crate::check::expression::Expressions;
 use crate::check::name_log::PLACEHOLDER;
@@ -34,6 +34,8 @@ pub(super) struct StreamRecord {
     pub shape: RecordShape,
     /// The names that refer to the record: alias, source and event type.
     pub names: Vec<Arc<str>>,
+    /// Those of the names that only the records from some inputs of a merge have.
+    pub partial_names: Vec<Arc<str>>,
     /// Names that went out of scope when the record was replaced.
     pub replaced: Vec<Arc<str>>,
     /// Whether `window_start` and `window_end` are defined.
@@ -59,6 +61,7 @@ impl StreamRecord {
             node,
             shape,
             names: Vec::new(),
+            partial_names: Vec::new(),
             replaced: Vec::new(),
             windowed: false,
             event: None,
@@ -226,6 +229,16 @@ impl RecordScope<'_> {
         }
     }
 
+    /// Makes a value of a merged record null unless the record came through the input that `object` names.
+    fn through(&mut self, object: Object, value: TypedExpr, expressions: &mut Expressions) -> TypedExpr {
+        let name = &self.record.names[object.0 as usize];
+        if !self.record.partial_names.contains(name) || expressions.has_v5_rules() {
+            return value;
+        }
+        let Some(mark) = self.column(&super::graph::mark_of(name), Type::Bool) else { return value };
+        TypedExpr { expr: Expr::If(mark.expr.into(), value.expr.into(), Expr::Const(Value::Null).into()), ..value }
+    }
+
     fn open(&mut self, name: &Arc<str>) -> Option<TypedExpr> {
         if self.record.shape.open { self.column(name, Type::Any) } else { None }
     }
@@ -297,7 +310,7 @@ impl Scope for RecordScope<'_> {
         if self.is_ambiguous(name, expressions) {
             return Resolution::Invalid;
         }
-        warn_on_absent_field(self.record, name, expressions);
+        refuse_absent_field(self.record, name, expressions);
         self.open(&name.name).map_or(Resolution::Unknown, Resolution::Value)
     }
 
@@ -321,7 +334,7 @@ impl Scope for RecordScope<'_> {
             let fields = shape.fields.iter().map(|(name, ty)| (name.clone(), ty.clone())).collect();
             Type::Record(name, Arc::new(fields))
         };
-        TypedExpr { expr: Expr::Record, ty }
+        self.through(object, TypedExpr { expr: Expr::Record, ty }, expressions)
     }
 
     fn member(&mut self, object: Object, name: &Ident, expressions: &mut Expressions) -> Resolution {
@@ -340,7 +353,7 @@ impl Scope for RecordScope<'_> {
             return self.composed(found, name.span, expressions);
         }
         if let Some(field) = self.field(&name.name).or_else(|| self.open(&name.name)) {
-            return Resolution::Value(field);
+            return Resolution::Value(self.through(object, field, expressions));
         }
         let of = &self.record.names[object.0 as usize];
         let known: Vec<Arc<str>> = self.record.shape.fields.keys().cloned().collect();
@@ -362,7 +375,10 @@ impl Scope for RecordScope<'_> {
             None => match &index.kind {
                 // A field whose name is not an identifier. Unknown names fall back to indexing the record as a map.
                 ExprKind::Str(name) if !name.ends_with(' ') => {
-                    self.field(name).or_else(|| self.open(name)).map_or(Resolution::Unknown, Resolution::Value)
+                    let field = self.field(name).or_else(|| self.open(name));
+                    field.map_or(Resolution::Unknown, |field| {
+                        Resolution::Value(self.through(object, field, expressions))
+                    })
                 }
                 _ => Resolution::Unknown,
             },
@@ -395,6 +411,10 @@ impl Scope for RecordScope<'_> {
 
     fn reads_member(&mut self, column: u32, member: &Arc<str>) {
         self.graph.reads_member(self.record.node, column, member);
+    }
+
+    fn sent_null(&mut self, column: u32) -> Option<Expr> {
+        self.graph.sent_null(self.record.node, column)
     }
 
     fn has_record(&self) -> bool {

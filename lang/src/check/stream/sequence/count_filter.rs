@@ -1,4 +1,4 @@
-//! W0404: `.after_match` consumes the shortest match of `.each()` before a filter on the count can reject it.
+//! E0811: `.after_match` consumes the shortest match of `.each()` before a filter on the count can reject it.
 
 use crate::check::expression::Expressions;
 use crate::diagnostic::Diagnostic;
@@ -69,5 +69,5 @@ fn warning(step: &str, filter: &Node) -> Diagnostic {
         "{step} never grows for this filter: .each() emits the shortest match first, and .after_match consumes its events even if the filter drops it"
     );
     let help = "remove .each() and count in the steps: `F -> F -> F` and `F+ as f -> F where count(f) == 2` both match at the third F";
-    Diagnostic::new("W0404", filter.span, message).help(help)
+    Diagnostic::new("E0811", filter.span, message).help(help)
 }

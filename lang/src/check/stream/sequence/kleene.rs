@@ -65,8 +65,8 @@ impl MatchScope<'_> {
         self.over = Some(part);
         let checked = call.check(name, self, expressions);
         self.over = None;
-        let Some((call, ty)) = checked else { return Some(Resolution::Invalid) };
-        Some(Resolution::Value(TypedExpr { expr: Expr::Captured(slot, Capture::Aggregate(Box::new(call))), ty }))
+        let Some((call, result)) = checked else { return Some(Resolution::Invalid) };
+        Some(result.of(Expr::Captured(slot, Capture::Aggregate(Box::new(call)))))
     }
 
     pub fn previous(&mut self, name: &Ident, args: &[Arg], expressions: &mut Expressions) -> Resolution {

@@ -1,4 +1,4 @@
-//! W0407 to W0415: valid sequences that do not match what they seem to describe.
+//! Sequences that do not match what they seem to describe.
 //!
 //! A step is reported only if it has the problem for every input.
 
@@ -56,7 +56,6 @@ pub fn warn_on_traps(
         warnings.extend(steps.idle_operators(ast));
         warnings.extend((0..elements.len()).filter_map(|index| steps.excluded_step(index)));
         warnings.extend(steps.overlong_absences());
-        warnings.extend(steps.consuming_and());
         if !has_skip {
             warnings.extend(steps.repeated_state());
         }
@@ -85,7 +84,7 @@ impl LintedSteps<'_> {
         self.elements.iter().take_while(|element| is_absence(element)).count()
     }
 
-    /// W0407: a leading `not` also counts the events of the match, other than the last.
+    /// E0813: a leading `not` also counts the events of the match, other than the last.
     fn violated_absence(&self) -> Option<Diagnostic> {
         let first = self.leading_absences();
         let absences = &self.elements[..first.min(COMPARED_STEPS)];
@@ -115,7 +114,7 @@ impl LintedSteps<'_> {
         } else {
             format!("to exclude {source} only between two steps, move `{absence}` there")
         };
-        Some(Diagnostic::new("W0407", self.drafts[index].span, message).help(help))
+        Some(Diagnostic::new("E0813", self.drafts[index].span, message).help(help))
     }
 
     /// Returns the first element and the end of each step or group that can repeat beyond its minimum count.
@@ -127,7 +126,7 @@ impl LintedSteps<'_> {
         steps.map(|index| (index, index + 1)).chain(groups.map(|group| (group.elements.start, group.elements.end)))
     }
 
-    /// W0408: once a loop has its minimum count, a `not` after it is tested before the loop.
+    /// E0814: once a loop has its minimum count, a `not` after it is tested before the loop.
     fn cancelled_loop(&self, first: usize, end: usize) -> Option<Diagnostic> {
         let event = self.event(first).filter(|event| event.min > 0 || end == first + 1)?;
         let is_near = |index: &usize| can_be_passed(&self.elements[*index]) && self.drafts[*index].opens.is_empty();
@@ -150,10 +149,10 @@ impl LintedSteps<'_> {
         } else {
             format!("remove `-> {absence}` to capture every {source}, or write `{source}.times(n)` for exactly n")
         };
-        Some(Diagnostic::new("W0408", span, message).help(help))
+        Some(Diagnostic::new("E0814", span, message).help(help))
     }
 
-    /// W0409: a step's condition needs a previous event of the same step.
+    /// E0815: a step's condition needs a previous event of the same step.
     fn unreachable_first_event(&self, index: usize) -> Option<Diagnostic> {
         let event = self.event(index)?;
         let member = self.drafts[index].members.first()?;
@@ -167,7 +166,7 @@ impl LintedSteps<'_> {
         let message =
             format!("{name} never captures an event: its condition needs a previous one, which the first lacks");
         let help = format!("let the first event pass: `(count({name}) == 0 or {})`", test.unwrap_or("…"));
-        Some(Diagnostic::new("W0409", self.drafts[index].span, message).help(help))
+        Some(Diagnostic::new("E0815", self.drafts[index].span, message).help(help))
     }
 
     /// W0411: a step's time limit or `.greedy` has no effect, or not the one that it seems to have.
@@ -263,26 +262,6 @@ impl LintedSteps<'_> {
         Some(Diagnostic::new("W0415", self.drafts[only].span, message).help(help))
     }
 
-    /// W0414: the event that completes a leading AND starts no run, although it may be in time for a later step.
-    fn consuming_and(&self) -> Option<Diagnostic> {
-        let first = self.leading_absences();
-        let (Element::And(_), rest) = self.elements[first..].split_first()? else { return None };
-        if self.sequence.within.is_none()
-            || self.sequence.uses(SelectionStrategy::Strict)
-            || rest.iter().all(can_be_passed)
-        {
-            return None;
-        }
-        let message =
-            "the event that completes this AND starts no run, so a later match with it is missed if this run expires";
-        let help = format!(
-            "to try every event, write out the orders: `pattern P = SEQ(A, B, C) OR SEQ(B, A, C) within {}`, and read it with \
-             `P .after_match(\"skip_past_last\")`",
-            self.within
-        );
-        Some(Diagnostic::new("W0414", self.drafts[first].span, message).help(help))
-    }
-
     /// W0411: `.after_match` where each match has one event, which no other match shares.
     fn idle_operators(&self, ast: &StreamDecl) -> Option<Diagnostic> {
         let only = self.only_capture()?;
@@ -310,7 +289,7 @@ impl LintedSteps<'_> {
         Some(Diagnostic::new("W0411", span, message).help(help))
     }
 
-    /// W0412: every event of a required step cancels the run first.
+    /// E0816: every event of a required step cancels the run first.
     fn excluded_step(&self, index: usize) -> Option<Diagnostic> {
         let event = self.event(index).filter(|event| event.min > 0 && index > self.leading_absences())?;
         if !self.groups.is_empty() || self.elements[..index].iter().take(COMPARED_STEPS).all(can_be_passed) {
@@ -328,10 +307,10 @@ impl LintedSteps<'_> {
         let message = format!("this sequence never matches: `{absence}` cancels the run at each {source} of this step");
         let help =
             format!("give the absence a condition that this step's events fail, or a time: `not {source}.during(…)`");
-        Some(Diagnostic::new("W0412", self.drafts[index].span, message).help(help))
+        Some(Diagnostic::new("E0816", self.drafts[index].span, message).help(help))
     }
 
-    /// W0413: the required absences take longer than the whole match may.
+    /// E0817: the required absences take longer than the whole match may.
     fn overlong_absences(&self) -> Option<Diagnostic> {
         let is_optional =
             |index: usize| self.groups.iter().any(|group| group.min == 0 && group.elements.contains(&index));
@@ -353,7 +332,7 @@ impl LintedSteps<'_> {
         let message = format!("this sequence never matches: its absences leave no time in .within({})", self.within);
         let more = if needs_event { ", plus the time for the other steps" } else { "" };
         let help = format!(".within includes the time of .during; raise it to at least {}{more}", duration(total));
-        Some(Diagnostic::new("W0413", self.drafts[index].span, message).help(help))
+        Some(Diagnostic::new("E0817", self.drafts[index].span, message).help(help))
     }
 
     /// W0410: the step after an optional first step starts a run of its own.

@@ -197,7 +197,7 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
         }
     }
 
-    /// E0108, E0405, E0905 and W0405 for the clauses and groups of steps.
+    /// E0108, E0405, E0905 and E0812 for the clauses and groups of steps.
     pub fn check_steps(
         &mut self,
         alternatives: &[Vec<DraftElement>],
@@ -219,7 +219,7 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
             let Some((first, element)) = list.first().zip(elements.first()) else { continue };
             let is_strict = element.events().iter().any(|of| of.rules.follows == Some(SelectionStrategy::Strict));
             if is_strict && first.opens.is_empty() && first.kind == ElementKind::Event {
-                let problem = Diagnostic::new("W0405", first.span, "the first step has no step before it to follow");
+                let problem = Diagnostic::new("E0812", first.span, "the first step has no step before it to follow");
                 self.expressions.report(problem.help("for the events of a loop, write .follows(repeats: \"strict\")"));
             }
         }

@@ -1,4 +1,4 @@
-//! W0403: in a step's condition, its own alias is the event being tested, so `v > b.v` compares a field with itself.
+//! E0810: in a step's condition, its own alias is the event being tested, so `v > b.v` compares a field with itself.
 
 use crate::ast::{AstExpr, ExprKind};
 use crate::check::expression::Expressions;
@@ -88,5 +88,5 @@ fn warning(alias: &str, path: &str, span: Span, repeats: bool) -> Diagnostic {
     } else {
         "to compare with an earlier event, use the alias of the step that captured it".into()
     };
-    Diagnostic::new("W0403", span, message).help(help)
+    Diagnostic::new("E0810", span, message).help(help)
 }

@@ -139,6 +139,7 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
     fn plain_key(&mut self, key: &Ident, draft: &DraftSequence) -> (Vec<Expr>, Type) {
         let mut values = Vec::with_capacity(draft.inputs.len());
         let mut ty = None;
+        self.expressions.quotients.need_integer_field(key);
         for input in &draft.inputs {
             let Some(own) = input.shape.field_type(&key.name) else {
                 self.report_missing_key(key, input);
@@ -163,6 +164,7 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
         let mut values = Vec::with_capacity(draft.inputs.len());
         let mut ty = None;
         let error_count = self.expressions.error_count();
+        self.expressions.quotients.need_integer(arg.value.span, "a key");
         for input in &draft.inputs {
             let record =
                 StreamRecord { names: input.names.clone(), ..StreamRecord::new(input.node, input.shape.clone()) };

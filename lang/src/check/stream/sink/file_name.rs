@@ -1,4 +1,4 @@
-//! W0610: the extension of an output file names a format that is not written to it.
+//! E0825: the extension of an output file names a format that is not written to it.
 
 use crate::ast::Ident;
 use crate::check::stream::chain::Chain;
@@ -27,8 +27,9 @@ impl Chain<'_, '_> {
         let Some(written) = written_format(payload) else { return };
         let Some(help) = remedy(&extension.to_ascii_lowercase(), written) else { return };
         let written = if written == JSON { "JSON lines".into() } else { format!("the format {written}") };
-        let message = format!("{path} is named like a .{extension} file, but its records are written as {written}");
-        self.expressions.report(Diagnostic::new("W0610", word.span, message).help(help));
+        let message =
+            format!("{path} is named like a .{extension} file, but its records would be written as {written}");
+        self.expressions.report(Diagnostic::new("E0825", word.span, message).help(help));
     }
 }
 

@@ -60,8 +60,7 @@ impl Chain<'_, '_> {
                     _ if codec.is_some() || other == "hex" => "is only for .from",
                     _ => "is unknown",
                 };
-                let problem =
-                    Diagnostic::new("W0205", span, format!("format {other} {cause}: outputs are sent as JSON"));
+                let problem = Diagnostic::new("E0802", span, format!("format {other} {cause}"));
                 let help = self.unknown_format_help(other, &BUILT_IN, |codec| codec.writes);
                 self.expressions.report(problem.help(help));
                 None
@@ -126,12 +125,17 @@ impl Chain<'_, '_> {
         if fields.contains(&"value") || fields.len() == 1 && !shape.open {
             return true;
         }
-        let message = if shape.open {
-            "the fields are not declared: a record with several fields and no `value` is sent as JSON".into()
+        let problem = if shape.open {
+            let message = "the fields are not declared: a record with several fields and no `value` is sent as JSON";
+            Diagnostic::new("W0205", span, message)
         } else {
-            format!("format text needs a field `value`, but there are {}: outputs are sent as JSON", fields.join(", "))
+            Diagnostic::new(
+                "E0802",
+                span,
+                format!("format text needs a field `value`, but there are {}", fields.join(", ")),
+            )
         };
-        self.expressions.report(Diagnostic::new("W0205", span, message).help("say what to send: body: …"));
+        self.expressions.report(problem.help("say what to send: body: …"));
         shape.open
     }
 
@@ -192,8 +196,7 @@ impl Chain<'_, '_> {
             return Some(settings);
         }
         let Some((_, Value::Str(schema))) = params.iter().find(|(name, _)| &**name == "schema") else {
-            let problem =
-                Diagnostic::new("W0205", span, format!("format {} needs schema: outputs are sent as JSON", codec.name));
+            let problem = Diagnostic::new("E0802", span, format!("format {} needs schema:", codec.name));
             self.expressions.report(problem.help(schema_help(codec)));
             return None;
         };

@@ -71,7 +71,7 @@ impl Chain<'_, '_> {
         self.check_connector_supports(connector, &["follow", "start", "allow_get"], args);
         self.check_connector_supports(connector, if is_table { &[] } else { &QUERY_PARAMS }, args);
         if is_table {
-            self.warn_of_followed_table(connector, &params, word);
+            self.refuse_followed_table(connector, &params, word);
         }
         let times = self.time_notation(&mut params, args);
         let decimal = take_text(&mut params, "decimal").and_then(|mark| mark.chars().next());
@@ -166,12 +166,12 @@ impl Chain<'_, '_> {
         Some(is_gap)
     }
 
-    fn warn_of_followed_table(&mut self, connector: u32, params: &Params, word: &Ident) {
+    fn refuse_followed_table(&mut self, connector: u32, params: &Params, word: &Ident) {
         let mut settings = params.iter().chain(&self.expressions.connectors[connector as usize].params);
         if settings.find(|(name, _)| &**name == "follow").is_some_and(|(_, value)| to_text(value) == "true") {
             let message = "a table does not follow its file, but rereads it once it has stopped changing";
             let help = "follow the file in a stream and build the table from that stream, or set follow: false here";
-            self.expressions.report(Diagnostic::new("W0703", word.span, message).help(help));
+            self.expressions.report(Diagnostic::new("E0827", word.span, message).help(help));
         }
     }
 

@@ -78,7 +78,7 @@ impl Chain<'_, '_> {
             (Some("json"), _) => Some(MessageFormat::Json),
             (Some(other), _) => {
                 let help = self.unknown_format_help(other, &BUILT_IN, |_| true);
-                Some(self.fall_back_to_json(span, format!("format {other} is unknown"), help))
+                Some(self.refuse_format(span, format!("format {other} is unknown"), help))
             }
         };
         if format.is_some() && transport != Transport::Bodies {
@@ -209,11 +209,11 @@ impl Chain<'_, '_> {
     ) -> MessageFormat {
         let name = codec.name;
         if codec.parameters.contains(&"schema") && argument_span(args, "schema").is_none() {
-            return self.fall_back_to_json(span, format!("format {name} needs schema:"), schema_help(codec));
+            return self.refuse_format(span, format!("format {name} needs schema:"), schema_help(codec));
         }
         if transport == Transport::Lines && codec.framing != Framing::Lines {
             let help = "use a connector that delivers messages, such as mqtt or http".into();
-            return self.fall_back_to_json(span, format!("format {name} cannot be read from lines"), help);
+            return self.refuse_format(span, format!("format {name} cannot be read from lines"), help);
         }
         if transport == Transport::File && codec.framing == Framing::Messages {
             let message = format!("a file cannot delimit {name} messages: only recorded lines are decoded");
@@ -230,8 +230,8 @@ impl Chain<'_, '_> {
         MessageFormat::Codec(settings)
     }
 
-    fn fall_back_to_json(&mut self, span: Span, cause: String, help: String) -> MessageFormat {
-        let problem = Diagnostic::new("W0205", span, format!("{cause}: messages are parsed as JSON"));
+    fn refuse_format(&mut self, span: Span, cause: String, help: String) -> MessageFormat {
+        let problem = Diagnostic::new("E0802", span, cause);
         self.expressions.report(problem.help(help));
         MessageFormat::Json
     }

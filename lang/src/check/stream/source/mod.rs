@@ -18,7 +18,7 @@ use crate::diagnostic::Diagnostic;
 use crate::plan::{Branch, ClockTerm, Expr, NodeId, Op, StreamId};
 use crate::span::Span;
 use crate::value::Type;
-use std::collections::HashSet;
+use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 
 /// A resolved source name.
@@ -267,20 +267,28 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
             let reading = self.resolve_source(&input.source, stream);
             let own = input.name.iter().chain(&input.alias).map(|name| name.name.clone());
             let record = reading.record(own);
-            names.extend(record.names.iter().cloned());
+            names.push(record.names.clone());
             let condition = conditions(&mut self.expressions, &mut self.graph, &record, &input.conditions);
             let port = nodes.iter().position(|node| *node == reading.node).unwrap_or_else(|| {
                 nodes.push(reading.node);
                 nodes.len() - 1
             });
             let input = u32::try_from(port).unwrap_or(u32::MAX);
-            branches.push(Branch { input, condition, columns: Vec::new() });
+            branches.push(Branch { input, condition, columns: Vec::new(), marks: Vec::new() });
             shape = Some(shape.map_or(reading.shape.clone(), |shape| shape.union(&reading.shape)));
             clock = join_clocks(clock, &reading.clock);
         }
         let shape = shape.unwrap_or_default();
         let node = self.graph.merge(Op::Merge(branches), nodes, &shape, stream, word);
-        (StreamRecord { names, ..StreamRecord::new(node, shape) }, clock)
+        let mut branch_counts: HashMap<Arc<str>, usize> = HashMap::new();
+        for name in names.iter().flat_map(BTreeSet::from_iter) {
+            *branch_counts.entry(name.clone()).or_default() += 1;
+        }
+        let partial_names =
+            branch_counts.into_iter().filter(|(_, count)| *count < names.len()).map(|(name, _)| name).collect();
+        let record = StreamRecord { names: names.concat(), partial_names, ..StreamRecord::new(node, shape) };
+        self.graph.branch_names.insert(node, names);
+        (record, clock)
     }
 
     /// Reports duplicate aliases (E0213).

@@ -44,6 +44,7 @@ impl Chain<'_, '_> {
         let mut rest = Vec::new();
         let error_count = self.expressions.error_count();
         if let Some(on) = &bound.args[0] {
+            self.expressions.quotients.need_integer_keys(&on.value);
             conjuncts::split(self.condition(&on.value), &mut rest);
         }
         let whole = rest.clone();

@@ -59,14 +59,16 @@ pub fn warn_on_version_as_value(
             let table = &streams[graph.nodes[table as usize].stream as usize].name;
             let event = &input.event;
             let message = format!(
-                "this lookup reads {field} as a value, but as the first timestamp field of {event} it is also the time \
+                "this lookup reads {field} as a value, but as the time field of {event} it is also the time \
                  from which a row of {table} applies"
             );
             let help = format!(
                 "if it is a business date, version the rows by arrival: {event} .from(…, timestamp: null); if it is \
                  the time of the change, say so: .from(…, timestamp: {field})"
             );
-            expressions.report(Diagnostic::new("W0701", node.span, message).help(help));
+            let has_source = subscriptions.iter().any(|of| of.event == *event);
+            expressions
+                .report(Diagnostic::new(if has_source { "E0826" } else { "W0701" }, node.span, message).help(help));
         }
     }
 }

@@ -4,7 +4,7 @@ use crate::ast::{Arg, AstExpr, Ident};
 use crate::check::expression::{Constant, Parameters};
 use crate::check::stream::chain::Chain;
 use crate::diagnostic::Diagnostic;
-use crate::plan::{Calendar, DAY, Key, Op, Period, Window};
+use crate::plan::{Calendar, DAY, Key, Period, Window};
 use crate::span::Span;
 use crate::value::Value;
 use std::sync::Arc;
@@ -104,6 +104,7 @@ impl Chain<'_, '_> {
                 Some(Window::LimitedSession { gap: self.duration("session", &gap.value)?, max: max?? })
             }
             (None, Some(same), false) => {
+                self.expressions.quotients.need_integer(same.value.span, "a key");
                 Some(Window::WhileSame { value: self.check(&same.value).expr, max: max.flatten() })
             }
             _ => {
@@ -125,12 +126,8 @@ impl Chain<'_, '_> {
                     Diagnostic::new("E0502", given.span, "from_start requires empty: and a window without keys");
                 self.expressions.report(problem.help("a key is known only from its first record"));
             }
-            (None, Some(empty)) if matches!(self.graph.nodes[self.record.node as usize].op, Op::Filter(_)) => {
-                let message = "empty windows begin only after a record has passed the filter";
-                let help = "add from_start: true to report them before that too, or from_start: false to keep this";
-                self.expressions.report(Diagnostic::new("W0516", empty.span, message).help(help));
-            }
-            (None, _) => {}
+            (None, Some(_)) => return !self.expressions.has_v5_rules(),
+            (None, None) => {}
         }
         false
     }
@@ -138,7 +135,7 @@ impl Chain<'_, '_> {
     /// The value of `empty:`, in ns.
     pub fn empty(&mut self, window: &Window, args: &[Arg]) -> Option<i64> {
         let given = crate::check::stream::source::from::argument(args, "empty")?;
-        let empty = self.expressions.positive_duration("empty", given)?;
+        let empty = self.expressions.duration_or_zero("empty", given).filter(|ns| *ns > 0)?;
         let (size, slide) = match *window {
             Window::Time { size, slide } | Window::Calendar(Calendar { period: Period::Time { size, slide }, .. }) => {
                 (size, slide)
@@ -156,8 +153,10 @@ impl Chain<'_, '_> {
             self.expressions.report(Diagnostic::new("E0502", given.span, message).help("shorten it"));
         } else if empty <= size {
             let message = "empty has no effect: a key has been silent for longer when its first empty window ends";
-            let problem = Diagnostic::new("W0514", given.span, message);
-            self.expressions.report(problem.help("make it at least twice the window's size"));
+            let problem = Diagnostic::new("E0820", given.span, message);
+            self.expressions.report(
+                problem.help("make it at least twice the window's size, or write empty: 0s for no empty windows"),
+            );
         }
         Some(empty)
     }

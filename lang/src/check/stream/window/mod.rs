@@ -9,13 +9,14 @@ use super::chain::{Chain, ChainStage, Lateness, OpenWindow};
 use super::graph::{column, count, hidden};
 use super::items::RecordItem;
 use super::record::shape::RecordShape;
-use crate::ast::{Arg, ExprKind, Ident};
+use super::source::from::argument;
+use crate::ast::{Arg, AstOp, ExprKind, Ident};
 use crate::describe::duration;
 use crate::diagnostic::Diagnostic;
 use crate::plan::{Aggregate, AggregateCall, AggregateFn, ColumnDef, DAY, Expr, Key, MessageFormat, Node, Op, Window};
 use crate::value::Type;
 
-/// The `empty:` that W0530 suggests spans this many windows.
+/// The `empty:` that E0824 suggests spans this many windows.
 const SUGGESTED_EMPTY_WINDOWS: i64 = 10;
 
 impl Chain<'_, '_> {
@@ -69,10 +70,7 @@ impl Chain<'_, '_> {
     fn warn_on_arrival_time(&mut self, word: &Ident) {
         let Some(event) = self.event.clone() else { return };
         let Some(declared) = self.expressions.declared().event(&event) else { return };
-        let timed = declared
-            .fields
-            .iter()
-            .any(|(name, ty)| *ty == Type::Time || matches!(&**name, "@timestamp" | "timestamp" | "ts"));
+        let timed = declared.fields.iter().any(|(name, ty)| *ty == Type::Time || super::TIME_NAMES.contains(&&**name));
         let named = self.subscriptions.iter().any(|of| {
             of.time_field.is_some()
                 || of.computed_time.is_some()
@@ -134,11 +132,21 @@ impl Chain<'_, '_> {
             calls.push(AggregateCall { function: AggregateFn::Last, argument: Some(bound) });
             columns.push((def, call));
         }
+        if self.has_empty_windows()
+            && calls.iter().any(|call| call.function.holds_values())
+            && self.expressions.omits_repair()
+        {
+            let window = self.window.as_ref().map(|window| &mut self.graph.nodes[window.node as usize].op);
+            if let Some(Op::Window { empty, .. }) = window {
+                *empty = None;
+            }
+        }
         if self.has_empty_windows() && !calls.contains(&AggregateCall::LATEST_TIME) {
             calls.push(AggregateCall::LATEST_TIME);
         }
         columns.extend(self.revision(&shape));
-        let kept_keys = self.follows("remember").then(|| output_keys(&keys, &mut columns));
+        let has_keyed = self.follows("remember") || self.follows("alarm") || self.follows_selection();
+        let kept_keys = has_keyed.then(|| output_keys(&keys, &mut columns));
         let (columns, items): (Vec<ColumnDef>, Vec<Expr>) = columns.into_iter().unzip();
         self.add_aggregate(word, Aggregate { calls, items }, keys.into_iter().map(|(key, _)| key).collect(), columns);
         if let Some((partition, keys)) = self.partition.as_mut().zip(kept_keys) {
@@ -154,7 +162,7 @@ impl Chain<'_, '_> {
         matches!(window, Some(Op::Window { empty: Some(_), .. }))
     }
 
-    /// Checks `empty:`, held values and reordering, which make a result depend on earlier windows (E0505, E0508, W0530).
+    /// Checks `empty:`, held values and reordering, which make a result depend on earlier windows (E0505, E0508, E0824).
     pub(super) fn check_continuity(&mut self) {
         let Some(window) = self.window.as_ref().filter(|_| !self.has_unknown_ops) else { return };
         let nodes = &self.graph.nodes[window.node as usize..];
@@ -181,8 +189,10 @@ impl Chain<'_, '_> {
         } else if let Some((word, _)) = self.allowed_lateness {
             let problem = Diagnostic::new("E0508", word, format!(".allowed_lateness cannot be combined with {what}"));
             self.expressions.report(problem.help("raise out_of_order instead"));
-        } else if let Some(warning) = missing_empty(&nodes[0]) {
-            self.expressions.report(warning);
+        } else if let Some(problem) = missing_empty(&nodes[0])
+            && !self.ast.ops.iter().any(|op| matches!(op, AstOp::Call(word, args) if &*word.name == "window" && argument(args, "empty").is_some()))
+        {
+            self.expressions.report(problem);
         }
     }
 
@@ -226,7 +236,7 @@ impl Chain<'_, '_> {
     }
 }
 
-/// W0530: a total over time lacks the windows in which its value does not change.
+/// E0824: a total over time lacks the windows in which its value does not change.
 fn missing_empty(node: &Node) -> Option<Diagnostic> {
     let Op::Window { window, aggregate: Some(aggregate), empty: None, .. } = &node.op else { return None };
     let mut functions = aggregate.calls.iter().map(|call| call.function);
@@ -239,12 +249,14 @@ fn missing_empty(node: &Node) -> Option<Diagnostic> {
     let span = size.saturating_mul(SUGGESTED_EMPTY_WINDOWS);
     let suggested = if span > DAY { span / DAY * DAY } else { span };
     let message = format!(
-        "a window without records has no result, so {} misses a value that holds for a whole window",
+        "a window without records has no result, so {} would miss a value that holds for a whole window",
         total.properties().names[0]
     );
-    let help =
-        format!("add the longest time for which a key may be silent: .window(…, empty: {})", duration(suggested));
-    Some(Diagnostic::new("W0530", node.span, message).help(help))
+    let help = format!(
+        "add the longest time for which a key may be silent: .window(…, empty: {}), or empty: 0s to leave such windows out",
+        duration(suggested)
+    );
+    Some(Diagnostic::new("E0824", node.span, message).help(help))
 }
 
 /// Returns the keys of an aggregate in terms of its results. A key that an item replaces gets a hidden column.

@@ -5,7 +5,8 @@ use crate::check::stream::graph::Graph;
 use crate::check::stream::record::match_shape::REVISION;
 use crate::diagnostic::Diagnostic;
 use crate::plan::{
-    Aggregate, AggregateFn, Branch, Expr, KeyClock, Node, NodeId, Op, PayloadFormat, Stream, Window, result_producers,
+    Aggregate, AggregateFn, Branch, Expr, KeyClock, Node, NodeId, Op, PayloadFormat, Stream, Window,
+    derives_from_results, result_producers,
 };
 use std::cell::Cell;
 use std::collections::HashMap;
@@ -42,9 +43,7 @@ impl<'g> ResultLineage<'g> {
         let corrected_by = inherited.or(repeats.then_some(node));
         match &node.op {
             op if op.produces_window_results() => ResultLineage { has_results: true, unplaced_by: None, corrected_by },
-            // These operators assign new event times, or produce records that no time window may read.
-            Op::Late { .. } => ResultLineage::default(),
-            Op::Changes(changes) if changes.every.is_some() => ResultLineage::default(),
+            op if op.assigns_times() => ResultLineage::default(),
             _ if node.placing_inputs().is_empty() => {
                 let unplaced_by = self.unplaced_by.or(self.has_results.then_some(node));
                 ResultLineage { has_results: false, unplaced_by, corrected_by }
@@ -54,7 +53,7 @@ impl<'g> ResultLineage<'g> {
     }
 }
 
-/// Reports W0511 to W0513, and W0214 for revisions, for a complete graph.
+/// Reports E0819, W0512 and W0513, and W0214 for revisions, for a complete graph.
 pub fn warn(graph: &Graph, streams: &[Stream], key_clocks: &[KeyClock], expressions: &mut Expressions) {
     if expressions.error_count() > 0 {
         return;
@@ -64,9 +63,15 @@ pub fn warn(graph: &Graph, streams: &[Stream], key_clocks: &[KeyClock], expressi
     for node in &graph.nodes {
         let input = graph.input_lineage(node, &lineages);
         if let Some(window) = input.corrected_by.filter(|window| window.stream != node.stream)
-            && aggregate_of(&node.op).is_some_and(accumulates)
+            && let Some(aggregate) = aggregate_of(&node.op)
+            && accumulates(aggregate)
+            && !aggregate
+                .calls
+                .iter()
+                .flat_map(|call| &call.argument)
+                .any(|of| graph.reads_revision(node.inputs[0], of))
         {
-            expressions.report(double_count_warning(node, name(window)));
+            expressions.report(double_count(node, name(window)));
         }
         if let Some(window) = input.corrected_by
             && matches!(
@@ -77,7 +82,11 @@ pub fn warn(graph: &Graph, streams: &[Stream], key_clocks: &[KeyClock], expressi
             let message = format!("Prometheus refuses the revisions of {}, so they become dead letters", name(window));
             expressions.report(Diagnostic::new("W0214", node.span, message).help(without_revisions(name(window))));
         }
-        if let Some(operator) = input.unplaced_by.filter(|_| node.op.is_time_window() && !compensates(&node.op)) {
+        if let Some(operator) = input.unplaced_by
+            && node.op.is_time_window()
+            && !compensates(&node.op)
+            && !derives_from_results(&graph.nodes, node.inputs[0])
+        {
             expressions.report(shifted_window_warning(node, operator, name(operator)));
         }
         lineages.push(input.through(node));
@@ -99,18 +108,21 @@ impl Graph {
         (0..).zip(node.record_inputs()).map(port_lineage).fold(ResultLineage::default(), ResultLineage::union)
     }
 
+    /// Returns whether an expression over the records of a node reads `_revision`.
+    fn reads_revision(&self, node: NodeId, expr: &Expr) -> bool {
+        let columns = &self.layouts[self.layout_of(node) as usize].columns;
+        let found = Cell::new(false);
+        expr.map(&|part| {
+            let is_field = matches!(part, Expr::Column(column) if *columns[*column as usize].name == *REVISION);
+            found.set(found.get() || is_field || *part == Expr::Revision);
+            None
+        });
+        found.get()
+    }
+
     /// Returns whether a node selects the records of an input by `_revision`.
     fn filters_revisions(&self, node: &Node, port: u32) -> bool {
-        let columns = &self.layouts[self.layout_of(node.inputs[port as usize]) as usize].columns;
-        let reads_revision = |condition: &Expr| {
-            let found = Cell::new(false);
-            condition.map(&|part| {
-                let is_field = matches!(part, Expr::Column(column) if *columns[*column as usize].name == *REVISION);
-                found.set(found.get() || is_field || *part == Expr::Revision);
-                None
-            });
-            found.get()
-        };
+        let reads_revision = |condition: &Expr| self.reads_revision(node.inputs[port as usize], condition);
         let is_selective = |branch: &Branch| branch.condition.as_ref().is_some_and(reads_revision);
         match &node.op {
             Op::Filter(condition) => reads_revision(condition),
@@ -154,9 +166,10 @@ fn differing_key_clocks<'g>(graph: &'g Graph, key_clocks: &[KeyClock]) -> Vec<(&
     (0..).zip(&graph.nodes).filter_map(differing).collect()
 }
 
-fn double_count_warning(node: &Node, producer: &str) -> Diagnostic {
-    let message = format!("corrections from {producer} are aggregated in addition to the results that they replace");
-    Diagnostic::new("W0511", node.span, message).help(without_revisions(producer))
+fn double_count(node: &Node, producer: &str) -> Diagnostic {
+    let message =
+        format!("corrections from {producer} would be aggregated in addition to the results that they replace");
+    Diagnostic::new("E0819", node.span, message).help(without_revisions(producer))
 }
 
 fn without_revisions(producer: &str) -> String {
@@ -176,8 +189,8 @@ fn shifted_window_warning(window: &Node, operator: &Node, stream: &str) -> Diagn
         _ => "table",
     };
     let message = format!(
-        "after the {what} of {stream}, window results are placed by their timestamp: one that ends on a boundary of \
-         this window counts for the next window"
+        "this window places the results of the {what} of {stream} by their timestamps, because events take part too: a \
+         window result that ends on a boundary of this window counts for the next window"
     );
     let help = format!("apply this window before the {what}, or add offset: 1ns to it");
     Diagnostic::new("W0512", window.span, message).help(help)

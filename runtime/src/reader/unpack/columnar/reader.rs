@@ -425,6 +425,7 @@ impl ColumnarReader {
             let times = fields.clone().filter(|field| matches!(field.data_type(), DataType::Timestamp(..)));
             let times: Vec<&str> = times.map(|field| &**field.name()).collect();
             names.extend(constants.iter().map(|(name, _)| &**name));
+            self.request.require(&names)?;
             self.warnings.extend(self.request.warnings(&names, &times));
         }
         let mut seen = HashSet::new();

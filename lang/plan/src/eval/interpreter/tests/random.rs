@@ -63,7 +63,8 @@ impl Programs {
             1..=5 => {
                 use BinOp::*;
                 let op = self.pick(&[
-                    Eq, Ne, Lt, Le, Gt, Ge, Add, Add, Sub, Sub, Mul, Div, Rem, Pow, BitOr, BitAnd, BitXor, Shl, Shr,
+                    Eq, Ne, Lt, Le, Gt, Ge, Add, Add, Sub, Sub, Mul, Div, TruncDiv, Rem, Pow, BitOr, BitAnd, BitXor,
+                    Shl, Shr,
                 ]);
                 Expr::Binary(op, self.boxed(depth), self.boxed(depth))
             }

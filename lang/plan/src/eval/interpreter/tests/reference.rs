@@ -46,6 +46,9 @@ impl Reference<'_> {
                 Value::Null => self.eval(b),
                 value => value,
             },
+            Expr::In(a, b) if let Expr::Range(included, from, to) = &**b => {
+                access::range_contains(&self.eval(a), &self.eval(from), &self.eval(to), *included)
+            }
             Expr::In(a, b) => ops::contains(&self.eval(a), &self.eval(b)),
             Expr::IsNull(a) => Value::Bool(self.eval(a) == Value::Null),
             Expr::Range(included, a, b) => {

@@ -52,6 +52,7 @@ impl DraftView<'_, '_> {
     fn join_condition(&mut self, extension: ExtensionId, condition: &AstExpr, own: Option<u32>) {
         let mut parts = Vec::new();
         let error_count = self.chain.expressions.error_count();
+        self.chain.expressions.quotients.need_integer_keys(condition);
         conjuncts::split(self.condition(condition), &mut parts);
         let kind = self.view.kind;
         let can_push_down = |input: &u32| own == Some(*input) || !kind.keeps(*input);

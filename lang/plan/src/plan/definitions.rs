@@ -1,7 +1,7 @@
 //! Traces a column back to the expressions that compute it.
 
-use rarog_plan::plan::{ColumnSource, Expr, NodeId, Op, Plan};
-use rarog_plan::value::Value;
+use super::{ColumnSource, Expr, NodeId, Op, Plan};
+use crate::value::Value;
 use std::collections::HashSet;
 
 /// Stands for a row of a table's change, which is null before an insertion and after a removal.
