@@ -98,7 +98,7 @@ pub trait Partitions {
     /// Returns whether a position has changed without a message since the last call.
     fn has_advanced(&self) -> bool;
 
-    /// Returns whether a partition has got a start since the last call that a restart would choose anew. Until that call, it
+    /// Returns whether a partition has got a start since the last call that a restart would choose again. Until that call, it
     /// offers no records.
     fn has_unstored_start(&self) -> bool {
         false

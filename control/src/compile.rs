@@ -56,7 +56,7 @@ pub struct CompiledProgram {
 }
 
 impl CompiledProgram {
-    /// Returns the first error. The program then keeps running if it is deployed, but cannot be deployed anew.
+    /// Returns the first error. The program then keeps running if it is deployed, but cannot be redeployed.
     pub fn refusal(&self) -> Option<&DiagnosticView> {
         self.warnings.iter().find(|problem| problem.is_error())
     }

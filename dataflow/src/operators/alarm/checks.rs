@@ -1,7 +1,7 @@
 //! Evaluates the conditions of an alarm again when time alone may have changed them.
 //!
 //! A check is due when a record leaves a trailing range, and at the steps of the calendar. It computes the columns that
-//! depend on the ranges anew, in the record that the key emits.
+//! depend on the ranges again, in the record that the key emits.
 
 use super::turn::RecordConditions;
 use crate::batch::Rows;
