@@ -209,3 +209,8 @@ fn overlap_with_the_history_teaches_no_tolerance() {
 fn historical_command_precedes_the_raise_at_the_end() {
     assert_eq!(crate::check::check(&crate::examples::stored_case("command-at-end-of-history")), Ok(()));
 }
+
+#[test]
+fn session_that_ends_with_the_history_changes_a_row_afterwards() {
+    assert_eq!(crate::check::check(&crate::examples::stored_case("session-ends-with-history")), Ok(()));
+}

@@ -4,6 +4,7 @@
 //! |---|---|
 //! | active alarms are raised at the end | commands shelve them for a nanosecond, just after it |
 //! | sinks get the current rows of tables | the last change of each key passes through the stateless readers |
+//! | they also get the changes that fire later | those that a run has not emitted when its watermark is at the end |
 //! | muting | the record with the time of a result has caused it. Without one, it is a deadline |
 
 use crate::case::Case;
@@ -89,6 +90,7 @@ impl<'c> Model<'c> {
         }
         for stage in (0..self.case.stages.len()).filter(|stage| self.case.stages[*stage].feature.emits_changes()) {
             prediction.lines.extend(self.current_rows(stage)?);
+            prediction.lines.extend(self.later_changes(stage)?);
         }
         Ok(())
     }
@@ -96,6 +98,15 @@ impl<'c> Model<'c> {
     fn run(&self, program: &str, mut input: Vec<String>) -> Result<Vec<String>, String> {
         input.push(reference::unread_event(reference::horizon(self.case)));
         reference::replay(&plan_of(program), &input)
+    }
+
+    /// Returns the results that have fired when the history of a stage ends.
+    fn run_history(&self, program: &str, stage: usize) -> Result<Vec<String>, String> {
+        let end = self.end_of_stage(stage);
+        let records = Vec::from_iter(self.records.iter().filter(|record| record.timestamp() <= end).copied());
+        let mut input = reference::payloads(&records);
+        input.push(reference::unread_event(end));
+        reference::replay_unfinished(&plan_of(program), &input)
     }
 
     /// Runs the program with one more stream, and returns the results of that stream.
@@ -163,10 +174,9 @@ impl<'c> Model<'c> {
         let definition = self.definition(stage);
         let (changes, _) = definition.split_once(" .emit(").unwrap();
         let mut rows = BTreeMap::new();
-        for line in
-            self.probe(&format!("{changes} .emit(k: key, v: after.v ?? 0, id: after.id ?? 0, gone: after is null)"))?
-        {
-            if time_of(&line) <= Some(wall_at(self.end_of_stage(stage))) {
+        let probe = format!("{changes} .emit(k: key, v: after.v ?? 0, id: after.id ?? 0, gone: after is null)");
+        for line in self.run_history(&format!("{}stream Probe = {probe}", self.program), stage)? {
+            if stream_of(&line) == Some("Probe") {
                 rows.insert(field(&line, "k"), line);
             }
         }
@@ -180,6 +190,19 @@ impl<'c> Model<'c> {
         let streams = self.stateless_readers(stage);
         let mut lines = self.run(&program, input)?;
         lines.retain(|line| streams.iter().any(|stream| stream_of(line) == Some(stream)));
+        Ok(lines)
+    }
+
+    /// Returns the changes that are dated up to the end, but fire after it, as that of a session that ends then does.
+    fn later_changes(&self, stage: usize) -> Result<Vec<String>, String> {
+        let streams = self.stateless_readers(stage);
+        let mut lines = self.run(&self.program, reference::payloads(&self.records))?;
+        lines.retain(|line| streams.iter().any(|stream| stream_of(line) == Some(stream)) && self.is_muted(line));
+        for fired in self.run_history(&self.program, stage)? {
+            if let Some(index) = lines.iter().position(|line| *line == fired) {
+                lines.remove(index);
+            }
+        }
         Ok(lines)
     }
 

@@ -32,7 +32,7 @@ pub fn run(case: &Case, plan: &Arc<Plan>) -> Result<Vec<String>, String> {
     let mut input = ReferenceInput::new(plan);
     let mut now = case.start;
     input.push(Some(now), &[]);
-    let mut merged = case.merged();
+    let mut merged = if plan.needs_time_order() { case.with_sorted_files().merged() } else { case.merged() };
     if case.is_jittered {
         merged.sort_by_key(|record| record.time);
     }

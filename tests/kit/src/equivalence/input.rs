@@ -88,6 +88,19 @@ impl Case {
         unit
     }
 
+    /// Returns the case with each file in time order. A record without a time stays behind the one before it.
+    pub fn with_sorted_files(&self) -> Case {
+        let mut last_times = BTreeMap::new();
+        let mut records = Vec::new();
+        for record in &self.records {
+            let last = last_times.entry(self.unit(record)).or_insert(0);
+            *last = record.usable_time().unwrap_or(*last);
+            records.push(((self.connector_of(record.topic) == Connector::Files).then_some(*last), *record));
+        }
+        records.sort_by_key(|(time, _)| *time);
+        Case { records: records.into_iter().map(|(_, record)| record).collect(), ..self.clone() }
+    }
+
     /// Returns the input of the reference run. Records are published in this order too.
     pub fn merged(&self) -> Vec<Record> {
         if self.fleet.is_some() {
