@@ -168,6 +168,10 @@ impl FoundPipeline {
             FoundPipeline::Standalone(..) => observation::status(worker.executor.phase(&self.key()).as_ref()),
             FoundPipeline::Cluster(placed) => observation::status(Some(&placed.phase)),
         };
+        let mut findings = pipeline_findings(name, measured.get(&self.key()));
+        if let FoundPipeline::Standalone(_, deployed) = self {
+            findings.warnings.extend(worker.standalone.refusal(deployed));
+        }
         LocalPipeline {
             id,
             name: name.to_string(),
@@ -178,7 +182,7 @@ impl FoundPipeline {
             scope_level: scope,
             read_only: scope == PipelineScope::Cluster,
             held: measured.get(&self.key()).and_then(|metrics| metrics.held.clone()),
-            findings: pipeline_findings(name, measured.get(&self.key())),
+            findings,
         }
     }
 }

@@ -79,7 +79,7 @@ impl OverviewSource for WorkerApi {
             warnings: of_keys
                 .into_iter()
                 .chain(of_certificate.warnings)
-                .chain(self.standalone.refused_programs())
+                .chain(self.standalone.all().values().filter_map(|deployed| self.standalone.refusal(deployed)))
                 .collect(),
             pipelines,
             ..Observation::default()

@@ -125,10 +125,11 @@ impl Standalone {
         Ok(id)
     }
 
-    /// Replaces a pipeline's program.
+    /// Replaces a pipeline's program. The one that it runs already is never refused.
     pub fn reload(&self, id: Uuid, source: &str) -> Result<(), DeployError> {
         let source: Arc<str> = source.into();
-        let program = self.admitted(&source)?;
+        let is_unchanged = self.pipelines.lock().get(&id).is_some_and(|known| known.source == source);
+        let program = if is_unchanged { self.compiled(&source) } else { self.admitted(&source) }?;
         let mut pipelines = self.pipelines.lock();
         let known = pipelines.get(&id).cloned().ok_or(DeployError::Unknown(id))?;
         let deployed = StandalonePipeline { source, epoch: known.epoch + 1, ..known };
@@ -203,12 +204,9 @@ impl Standalone {
         if program.refusal().is_some() { Err(DeployError::Problems(program.warnings.clone())) } else { Ok(program) }
     }
 
-    /// Returns a warning for each program that only an earlier release would have deployed.
-    pub fn refused_programs(&self) -> Vec<Problem> {
-        let refused = |deployed: StandalonePipeline| {
-            Some(Problem::refused_program(&deployed.name, self.compiled(&deployed.source).ok()?.refusal()?))
-        };
-        self.all().into_values().filter_map(refused).collect()
+    /// Returns a warning if only an earlier release would have deployed the program.
+    pub fn refusal(&self, deployed: &StandalonePipeline) -> Option<Problem> {
+        Some(Problem::refused_program(&deployed.name, self.compiled(&deployed.source).ok()?.refusal()?))
     }
 
     /// Starts a persisted pipeline.
