@@ -2,7 +2,6 @@
 //!
 //! Times are in ms. Records arrive out of order, and those of time windows also later than `out_of_order` allows.
 
-use crate::definitions::engine::has_error;
 use crate::definitions::generate;
 use crate::definitions::per_key::{BEGIN, Reading, assert_same, lines, run};
 use crate::definitions::run::{SEED, seeds};
@@ -113,15 +112,11 @@ pub fn all(programs: u64) {
             1 => format!("while_same: v > 1000{}", named("max")),
             _ => format!("{size}ms, sliding: {slide}ms{}", limit.map_or(", empty: 0s".into(), |_| named("empty"))),
         };
-        let mut program = format!(
+        let program = format!(
             "stream S = A .watermark(out_of_order: {tolerance}ms) .partition_by(k) .window({window}) \
              .aggregate(n: count(), s: sum(v), m: round(time_avg(v) + 0.001), from: to_int(window_start), to: to_int(window_end), \
              totals: {TOTALS}) .emit(k, n, s, m, totals, from, to)"
         );
-        // The model keeps the option, so it checks that the option has no effect.
-        if has_error(&program, &[]) {
-            program = program.replace(&named("empty"), ", empty: 0s");
-        }
         let mut expected = Vec::new();
         for key in 0..KEYS {
             let of_key = arrivals.iter().filter(|(of, _)| of.1 == key);

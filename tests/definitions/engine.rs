@@ -50,7 +50,11 @@ pub struct EngineOutput {
 }
 
 /// A compiled program.
-pub struct Compiled(Program);
+pub struct Compiled {
+    plan: Arc<Plan>,
+    /// `None` if it is refused, and so runs only where it was deployed before.
+    program: Option<Program>,
+}
 
 /// Why there is no plan.
 pub enum Refused {
@@ -66,16 +70,22 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 
 /// Compiles a program.
 pub fn prepare(text: &str) -> Result<Compiled, Refused> {
-    Program::compile(text, &Options::default()).map(Compiled).map_err(|error| {
-        let is_valid = compile(text, &CompileOptions::default()).draft.is_some();
-        if is_valid { Refused::Unsupported } else { Refused::Invalid(error.to_string()) }
-    })
+    let error = match Program::compile(text, &Options::default()) {
+        Ok(program) => return Ok(Compiled { plan: program.plan().clone(), program: Some(program) }),
+        Err(error) => error,
+    };
+    let compiled = compile(text, &CompileOptions::default());
+    match compiled.refused {
+        Some(plan) => Ok(Compiled { plan: Arc::new(plan), program: None }),
+        None if compiled.draft.is_some() => Err(Refused::Unsupported),
+        None => Err(Refused::Invalid(error.to_string())),
+    }
 }
 
-/// Returns whether a program has one of these errors, or is refused because its results would be wrong.
+/// Returns whether a program has one of these errors.
 pub fn has_error(text: &str, codes: &[&str]) -> bool {
     let diagnostics = compile(text, &CompileOptions::default()).diagnostics;
-    diagnostics.iter().any(|problem| problem.is_refusal() || codes.contains(&problem.code))
+    diagnostics.iter().any(|problem| codes.contains(&problem.code))
 }
 
 /// Chunks of lines as an intake.
@@ -163,10 +173,12 @@ impl Host for CollectingHost {
 impl Compiled {
     /// Runs the program on `lines`.
     pub fn run(&self, format: Format, lines: &str, setting: Setting) -> Result<EngineOutput, String> {
-        if let Setting { rows, workers: 1, processes: 1, cut: None, slice_rows: None, end: InputEnd::Flush } = setting {
-            return self.run_session(format, lines, rows).map_err(|error| error.to_string());
+        if let Setting { rows, workers: 1, processes: 1, cut: None, slice_rows: None, end: InputEnd::Flush } = setting
+            && let Some(program) = &self.program
+        {
+            return Compiled::run_session(program, format, lines, rows).map_err(|error| error.to_string());
         }
-        let plan = self.0.plan();
+        let plan = &self.plan;
         let encoders = plan.nodes.iter().map(|node| {
             let is_output = matches!(node.op, Op::Emit | Op::Send { output: true, .. });
             is_output.then(|| Encoder::new(&plan.layouts[node.layout as usize]))
@@ -197,8 +209,13 @@ impl Compiled {
         Ok(EngineOutput { outputs: String::from_utf8(outputs).map_err(|error| error.to_string())?, dead })
     }
 
-    fn run_session(&self, format: Format, lines: &str, rows: usize) -> Result<EngineOutput, rarog_engine::Error> {
-        let mut session = self.0.session().start()?;
+    fn run_session(
+        program: &Program,
+        format: Format,
+        lines: &str,
+        rows: usize,
+    ) -> Result<EngineOutput, rarog_engine::Error> {
+        let mut session = program.session().start()?;
         let mut output = rarog_engine::Output::default();
         for (_, part) in chunks(lines, rows) {
             output.append(match format {
@@ -223,7 +240,7 @@ impl Compiled {
         [processes, threads]: [usize; 2],
         Setting { slice_rows, end, .. }: Setting,
     ) -> Result<(), String> {
-        let plan = self.0.plan();
+        let plan = &self.plan;
         let chunk = chunks.front().map_or(0, |(chunk, _)| chunk.seq);
         let states = newest_states(&lock(&host.states)).map_err(|error| error.to_string())?;
         let states = Arc::new(round_trip(&states)?);

@@ -20,6 +20,7 @@ mod expr;
 mod forecasts;
 mod generate;
 mod golden;
+mod held_fields;
 mod messages;
 mod per_key;
 mod program;
@@ -31,6 +32,7 @@ mod shrink;
 mod shuffled;
 mod sums;
 mod text;
+mod time_checks;
 mod trends;
 mod value;
 mod zones;
@@ -86,6 +88,16 @@ fn remember() {
 #[test]
 fn continuous_windows() {
     continuous::all(200);
+}
+
+#[test]
+fn fields_hold_separately() {
+    held_fields::check(200);
+}
+
+#[test]
+fn alarms_follow_their_ranges() {
+    time_checks::check(150);
 }
 
 #[test]

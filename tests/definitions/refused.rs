@@ -1,4 +1,4 @@
-//! An unsupported operator in a valid random program is the only error that is reported.
+//! An unsupported operator in a random program is the only error that it adds.
 
 use crate::definitions::generate::{self, Area};
 use crate::definitions::run::{SEED, seeds};
@@ -14,9 +14,14 @@ pub fn all(programs: u64) {
         if places.is_empty() {
             continue;
         }
+        let errors = |text: &str| {
+            let diagnostics = compile(text, &CompileOptions::default()).diagnostics;
+            Vec::from_iter(diagnostics.into_iter().map(|problem| problem.code).filter(|code| code.starts_with('E')))
+        };
+        let refusals = errors(&text);
         text.insert_str(Random::scrambled(seed).pick(&places), "    .map(x)\n");
-        let diagnostics = compile(&text, &CompileOptions::default()).diagnostics;
-        let errors: Vec<_> = diagnostics.iter().filter(|problem| problem.code.starts_with('E')).collect();
-        assert!(errors.len() == 1 && errors[0].code == "E0901", "{SEED}={seed}\n{text}{errors:#?}");
+        let mut added = errors(&text);
+        added.retain(|code| !refusals.contains(code));
+        assert_eq!(added, ["E0901"], "{SEED}={seed}\n{text}");
     }
 }

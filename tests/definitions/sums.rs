@@ -13,7 +13,7 @@ pub fn typed(program: &Program) -> Program {
     if !text.contains("sum(") {
         return typed;
     }
-    let Some(plan) = compile(&text, &CompileOptions::default()).plan else { return typed };
+    let Some(plan) = compile(&text, &CompileOptions::default()).take_stored_plan() else { return typed };
     for stream in &mut typed.streams {
         let nodes = plan.nodes.iter().filter(|node| *plan.streams[node.stream as usize].name == stream.name);
         let columns = Vec::from_iter(nodes.flat_map(|node| &plan.layouts[node.layout as usize].columns));

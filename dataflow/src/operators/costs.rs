@@ -5,7 +5,7 @@ use crate::operators::remember::trailing::reads_all_values;
 use crate::operators::sequence::cost as sequence_cost;
 use crate::operators::window::having::skip_condition;
 use rarog_plan::describe::ExprNames;
-use rarog_plan::plan::{Aggregate, AggregateFn, Expr, Key, Node, NodeId, Op, Plan, Window};
+use rarog_plan::plan::{Aggregate, AggregateFn, Expr, HELD_PREFIX, Key, Node, NodeId, Op, Plan, Window};
 
 /// From this many windows per record on, a key's results outweigh its records.
 const MANY_WINDOWS: i64 = 100;
@@ -33,7 +33,9 @@ fn interpreted(plan: &Plan, node: &Node) -> Vec<String> {
         let calls = aggregate.into_iter().flat_map(|aggregate| &aggregate.calls);
         let arguments = calls.flat_map(|call| match &call.argument {
             // These arguments are packed into an array that the program does not have.
-            Some(Expr::Array(parts)) if call.function.ranks() || call.function.holds_values() => &parts[..],
+            Some(Expr::Array(parts)) if call.function.ranks() || call.function.holds_values() => {
+                &parts[..parts.len().min(HELD_PREFIX)]
+            }
             argument => argument.as_slice(),
         });
         key.iter().map(|key| &key.value).chain(arguments).collect()

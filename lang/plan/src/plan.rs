@@ -9,19 +9,23 @@
 //! Keys, bounds, delays and accessed fields are all explicit, so later stages never have to infer them.
 
 mod absence;
+mod aggregate;
 mod aggregate_function;
 mod alarm;
 mod definitions;
 mod disorder;
 mod division;
 mod emission;
+mod expr;
 mod expr_operator;
+mod held;
 mod join_key;
 mod key_clock;
 mod operator;
 mod payload;
 mod placing;
 mod remember;
+mod sequence;
 mod signal;
 mod step_graph;
 mod step_rules;
@@ -30,6 +34,7 @@ mod summary;
 mod table;
 mod window;
 
+pub use aggregate::{Aggregate, AggregateCall};
 pub use aggregate_function::{
     AccumulatorKind, AggregateFn, AggregateMemory, AggregateName, AggregateParameter, AggregateProperties,
     ParameterKind,
@@ -37,7 +42,9 @@ pub use aggregate_function::{
 pub use alarm::{Alarm, AlarmChecks, AlarmCommandFields, AlarmRecord, command_inputs};
 pub use definitions::definitions;
 pub use disorder::{OrderKey, RecordOrder};
+pub use expr::{Body, Builtin, Capture, Expr, Function, Stmt};
 pub use expr_operator::{BinOp, UnOp};
+pub use held::{HELD_PREFIX, held_operands};
 pub use join_key::{EquivalenceClass, equivalence_classes, join_key};
 pub use key_clock::{KeyClock, KeyClockOperator};
 pub use operator::{
@@ -47,6 +54,7 @@ pub use operator::{
 pub use payload::{Payload, PayloadFormat, RowShape, Series, emit_before};
 pub use placing::{Placement, derives_from_results, result_producers};
 pub use remember::{Reach, Remember, Trailing, TrailingRange};
+pub use sequence::{Element, MatchSkip, MemberSlot, SelectionStrategy, Sequence, SequenceEvent, SequenceKey, Slot};
 pub use signal::{AlarmSignal, SIGNAL_OPERANDS, SignalChart, SignalLimit, charted};
 pub use step_graph::{StateTrigger, StepCandidate, StepGraph, StepState, StepSwitch, StepWait};
 pub use step_rules::{Ending, StepGroup, StepRules};
@@ -346,77 +354,6 @@ pub struct Key {
     pub value: Expr,
 }
 
-/// The computation of an `.aggregate`. Its layout has the output columns in order: keys, items, `_partition`.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct Aggregate {
-    /// All calls of aggregate functions.
-    pub calls: Vec<AggregateCall>,
-    /// One expression per column of the node's layout, over [`Expr::Aggregate`], [`Expr::Key`], [`Expr::Partition`],
-    /// [`Expr::WindowStart`], [`Expr::WindowEnd`], [`Expr::Revision`], [`Expr::EventTime`].
-    pub items: Vec<Expr>,
-}
-
-impl Aggregate {
-    /// Returns one call for each accumulator, and the accumulator of each call. Calls such as `sum(x)` and `avg(x)` share
-    /// one. Checkpoints store accumulators in this order.
-    pub fn accumulators(&self) -> (Vec<&AggregateCall>, Vec<usize>) {
-        let mut first: Vec<&AggregateCall> = Vec::new();
-        let mut indices = Vec::new();
-        for call in &self.calls {
-            let shares = |other: &&AggregateCall| {
-                other.function.accumulator() == call.function.accumulator() && other.argument == call.argument
-            };
-            indices.push(first.iter().position(shares).unwrap_or_else(|| {
-                first.push(call);
-                first.len() - 1
-            }));
-        }
-        (first, indices)
-    }
-
-    /// Returns whether a value carries over into later windows, as for `time_avg`.
-    pub fn holds_values(&self) -> bool {
-        self.holding_function().is_some()
-    }
-
-    /// Returns the name of the first function whose values carry over.
-    pub fn holding_function(&self) -> Option<&'static str> {
-        let call = self.calls.iter().find(|call| call.function.holds_values())?;
-        Some(call.function.properties().names[0])
-    }
-}
-
-/// A call of an aggregate function.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct AggregateCall {
-    pub function: AggregateFn,
-    /// The argument, evaluated on the input layout. `None` for `count()`. It is null for records that fail `where:`.
-    pub argument: Option<Expr>,
-}
-
-impl AggregateCall {
-    /// The call that tracks a key's last activity in a window with `empty:`.
-    pub const LATEST_TIME: AggregateCall =
-        AggregateCall { function: AggregateFn::Max, argument: Some(Expr::EventTime) };
-
-    /// Returns the `where:`, the value and the `gaps:` of a function that holds values.
-    ///
-    /// Its argument is `[time, value, ends]`. If the value is not one that it takes, `ends` says whether the one before
-    /// ends. A `where:` is a condition around the value, or with `gaps: false` around the array.
-    pub fn held_parts(&self) -> Option<(Option<&Expr>, &Expr, Option<bool>)> {
-        fn unfiltered(expr: &Expr) -> (Option<&Expr>, &Expr) {
-            match expr {
-                Expr::If(filter, value, otherwise) if **otherwise == Expr::Const(Value::Null) => (Some(filter), value),
-                _ => (None, expr),
-            }
-        }
-        let (outer, Expr::Array(parts)) = unfiltered(self.argument.as_ref()?) else { return None };
-        let (filter, value) = if outer.is_some() { (outer, parts.get(1)?) } else { unfiltered(parts.get(1)?) };
-        let gaps = if let Some(Expr::Const(Value::Bool(gaps))) = parts.get(2) { Some(*gaps) } else { None };
-        self.function.holds_values().then_some((filter, value, gaps))
-    }
-}
-
 /// A windowed join of streams.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Join {
@@ -462,213 +399,6 @@ impl JoinKind {
     }
 }
 
-/// A sequence or pattern.
-///
-/// Captured records are stored in *slots*, which all alternatives share: members with the same name use the same slot.
-/// [`Expr::Column`] reads the candidate record in the layout of its input. [`Expr::Of`] (slot, column) reads the last
-/// record of a slot, or null if it is empty, and [`Expr::Captured`] reads the slot's other properties.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct Sequence {
-    /// Alternatives of a top-level OR, each a list of elements.
-    pub alternatives: Vec<Vec<Element>>,
-    /// Negated events, `.not(N where …)`.
-    pub nots: Vec<SequenceEvent>,
-    /// Elements that repeat or are skipped as a whole. A group precedes those that it contains.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub groups: Vec<StepGroup>,
-    /// The events of all `.until` clauses.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub untils: Vec<SequenceEvent>,
-    /// Storage for captured records.
-    pub slots: Vec<Slot>,
-    /// Partition keys in source order.
-    pub key: Vec<SequenceKey>,
-    /// Time limit of a match in ns.
-    pub within: Option<i64>,
-    pub mode: SelectionStrategy,
-    /// `.each()`
-    pub each: bool,
-    /// `.max_runs`. See [`Sequence::run_limit`].
-    pub max_runs: Option<u64>,
-    /// The `.after_match` skip strategy. With `None`, a match consumes no events.
-    #[serde(default)]
-    pub skip: Option<MatchSkip>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub summary: Option<SequenceSummary>,
-    /// One expression per output column, evaluated for each match in terms of [`Expr::Of`], [`Expr::Captured`],
-    /// [`Expr::Key`], [`Expr::Partition`], [`Expr::MatchStart`] and [`Expr::EventTime`] (the end of the match).
-    pub items: Vec<Expr>,
-    /// Whether matches are needed as whole records (`alias_f` of every whole slot, `_count_alias`, keys, `_partition`).
-    /// If no input is open, the fields are columns instead.
-    pub whole: bool,
-}
-
-impl Sequence {
-    /// Returns the events of all capturing steps.
-    pub fn captures(&self) -> impl Iterator<Item = &SequenceEvent> {
-        self.alternatives.iter().flatten().flat_map(|element| match element {
-            Element::Event(event) => std::slice::from_ref(event),
-            Element::And(events) | Element::Or(events) => events.as_slice(),
-            Element::Absence(_) => &[],
-        })
-    }
-
-    /// Returns all events: those of the steps, of `.not` and of `.until`.
-    pub fn events(&self) -> impl Iterator<Item = &SequenceEvent> {
-        self.alternatives.iter().flatten().flat_map(Element::events).chain(&self.nots).chain(&self.untils)
-    }
-
-    /// Returns the values of a run that its conditions read.
-    pub fn captured_reads(&self) -> Vec<Expr> {
-        let found = std::cell::RefCell::new(Vec::new());
-        for condition in self.events().flat_map(SequenceEvent::conditions) {
-            condition.map(&|part| {
-                let is_read = matches!(part, Expr::Of(..) | Expr::Captured(..) | Expr::MatchStart);
-                if is_read && !part.captures_by_local() && !found.borrow().contains(part) {
-                    found.borrow_mut().push(part.clone());
-                }
-                None
-            });
-        }
-        found.into_inner()
-    }
-
-    /// Returns the slots that contribute fields to the whole match record.
-    pub fn parts(&self) -> &[Slot] {
-        let members = self.captures().filter_map(|event| event.member.as_ref());
-        let first = members.map(|member| member.slot as usize).min();
-        &self.slots[..first.unwrap_or(self.slots.len())]
-    }
-}
-
-/// Storage for the records captured under one name.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct Slot {
-    /// The alias or event type, used as the prefix of the slot's fields in the whole match record.
-    pub name: Arc<str>,
-    /// The columns that conditions and items read.
-    pub columns: Vec<ColumnDef>,
-    /// Whether each record is also stored as a map, for [`Capture::Record`], [`Capture::Records`] or
-    /// [`Sequence::whole`].
-    pub whole: bool,
-    /// Whether the slot can hold several records.
-    pub many: bool,
-}
-
-/// A partition key of a sequence, evaluated on every input record.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct SequenceKey {
-    /// Name of the key in results.
-    pub name: Arc<str>,
-    /// Key expression for each input of the node, evaluated on that input's layout.
-    pub values: Vec<Expr>,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum SelectionStrategy {
-    /// Skip till next match.
-    Next,
-    /// `.strict()`
-    Strict,
-    /// `.skip_till_any()`
-    Any,
-}
-
-/// After-match skip strategy: where the next match may start.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum MatchSkip {
-    /// After the last event of the match.
-    PastLast,
-    /// After the first event of the match.
-    ToNext,
-    /// At the first event of a slot.
-    ToFirst(u32),
-    /// At the last event of a slot.
-    ToLast(u32),
-}
-
-/// An element of a sequence.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub enum Element {
-    /// A single event, or a Kleene repetition of it.
-    Event(SequenceEvent),
-    /// `not X`
-    Absence(SequenceEvent),
-    /// `A AND B` in any order.
-    And(Vec<SequenceEvent>),
-    /// `A OR B`
-    Or(Vec<SequenceEvent>),
-}
-
-/// A step or group member that matches records of one input.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct SequenceEvent {
-    /// Index into the node's `inputs`.
-    pub input: u32,
-    /// The slot that captures the record. Unused for an absence.
-    pub slot: u32,
-    /// For each column of the slot, the corresponding input column, if any.
-    pub columns: Vec<Option<u32>>,
-    /// A second slot for the record, if this is an OR member with its own alias in addition to the group's.
-    #[serde(default)]
-    pub member: Option<MemberSlot>,
-    /// Minimum number of records.
-    pub min: u32,
-    /// Whether this is a Kleene step.
-    pub many: bool,
-    #[serde(default, skip_serializing_if = "StepRules::is_default")]
-    pub rules: StepRules,
-    /// The part of the condition that reads only the candidate record ([`Expr::Column`]).
-    pub filter: Option<Expr>,
-    /// Equalities between a value of the candidate record ([`Expr::Column`]) and a previously captured value
-    /// ([`Expr::Of`], [`Expr::Captured`]).
-    pub equalities: Vec<(Expr, Expr)>,
-    /// The rest of the condition, which can read both the candidate and the captured records.
-    pub condition: Option<Expr>,
-    /// Time limit of the step in ns.
-    pub within: Option<i64>,
-    /// `.during`: for how long an absence must hold before the run continues, in ns.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub during: Option<i64>,
-    /// Monotonicity constraints on slot columns: `true` for `.increasing(f)`, `false` for `.decreasing(f)`.
-    pub monotone: Vec<(bool, u32)>,
-    /// `print` and `log` operators after the step, run for each captured record. Expressions are as in `condition`.
-    pub notes: Vec<Note>,
-}
-
-impl SequenceEvent {
-    /// Returns where it captures a record: its input, a slot, and the input column of each column of that slot.
-    pub fn targets(&self) -> impl Iterator<Item = (u32, u32, &[Option<u32>])> {
-        let member = self.member.iter().map(|member| (self.input, member.slot, &member.columns[..]));
-        std::iter::once((self.input, self.slot, &self.columns[..])).chain(member)
-    }
-
-    /// Returns all conditions that a record must satisfy.
-    pub fn conditions(&self) -> Vec<Expr> {
-        let compare = |op, a: &Expr, b: &Expr| Expr::Binary(op, Box::new(a.clone()), Box::new(b.clone()));
-        let equal = self.equalities.iter().map(|(own, captured)| compare(BinOp::Eq, own, captured));
-        let monotone = self.monotone.iter().filter_map(|&(rises, column)| {
-            let own = Expr::Column((*self.columns.get(column as usize)?)?);
-            let last = Expr::Of(self.slot, column);
-            let beyond = compare(if rises { BinOp::Gt } else { BinOp::Lt }, &own, &last);
-            Some(Expr::If(
-                Box::new(Expr::IsNull(Box::new(last))),
-                Box::new(Expr::Const(Value::Bool(true))),
-                Box::new(beyond),
-            ))
-        });
-        self.filter.iter().cloned().chain(equal).chain(self.condition.clone()).chain(monotone).collect()
-    }
-}
-
-/// The slot of an OR member. It is numbered after the slots of all steps and adds no fields to the whole match record.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct MemberSlot {
-    pub slot: u32,
-    /// See [`SequenceEvent::columns`].
-    pub columns: Vec<Option<u32>>,
-}
-
 /// Diagnostic output for a captured record.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum Note {
@@ -681,243 +411,4 @@ pub enum Note {
         message: Option<Expr>,
         data: Option<Expr>,
     },
-}
-
-/// A user-defined function. Locals occupy numbered slots of its frame, starting with the parameters.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub struct Function {
-    pub name: Arc<str>,
-    /// Name and declared type of each parameter. Arguments are converted like event fields, and become null if that
-    /// fails.
-    pub params: Vec<(Arc<str>, Type)>,
-    /// Declared return type. The result is converted like an argument.
-    pub ret: Type,
-    /// Number of slots in the frame.
-    pub slots: u32,
-    /// The function's value is that of `return`, or of the last statement.
-    pub body: Vec<Stmt>,
-}
-
-/// A statement in a function or lambda body.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub enum Stmt {
-    /// `let`, `var` or `:=`: converts the value to the type and stores it in a slot.
-    Set(u32, Type, Expr),
-    /// Arms in order, then `else`.
-    If(Vec<(Expr, Vec<Stmt>)>, Vec<Stmt>),
-    /// `for slot in e`
-    For(u32, Expr, Vec<Stmt>),
-    /// `while e`
-    While(Expr, Vec<Stmt>),
-    Return(Option<Expr>),
-    Break,
-    Continue,
-    /// `emit X(items)`. Null items are omitted unless they are the literal `null`.
-    Emit(Arc<str>, Vec<(Arc<str>, Expr)>),
-    /// An expression statement. Its value is discarded unless it is the last statement.
-    Expr(Expr),
-}
-
-/// An expression with names resolved, constants folded, named arguments ordered and conversions made explicit.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub enum Expr {
-    Const(Value),
-    /// A column of the layout.
-    Column(u32),
-    /// A column of the record of an input (join) or of the last captured record of a slot (sequence), or a value of a
-    /// [`Remember`].
-    Of(u32, u32),
-    /// A slot of the frame (parameter, local, lambda parameter). An expression outside a function has a frame, too.
-    Local(u32),
-    /// The record as a map.
-    Record,
-    EventTime,
-    EventType,
-    /// Start of the window that is firing.
-    WindowStart,
-    WindowEnd,
-    /// Number of times the window has fired before, or null on its first firing.
-    Revision,
-    /// Result of call i of the aggregate.
-    Aggregate(u32),
-    /// Key i of the aggregate.
-    Key(u32),
-    /// The keys as strings, joined by `|`. A null key is written as `default`.
-    Partition,
-    Unary(UnOp, Box<Expr>),
-    Binary(BinOp, Box<Expr>, Box<Expr>),
-    And(Box<Expr>, Box<Expr>),
-    Or(Box<Expr>, Box<Expr>),
-    /// `??`
-    Coalesce(Box<Expr>, Box<Expr>),
-    /// `in`; `not in` is `Not(In)`.
-    In(Box<Expr>, Box<Expr>),
-    /// `is null`, `== null`.
-    IsNull(Box<Expr>),
-    /// `a..b`. The flag is true if `b` is included.
-    Range(bool, Box<Expr>, Box<Expr>),
-    /// `if c then a else b`
-    If(Box<Expr>, Box<Expr>, Box<Expr>),
-    /// `[a, b]`
-    Array(Vec<Expr>),
-    /// `{k: v}`
-    Map(Vec<(Arc<str>, Expr)>),
-    /// `a[i]`
-    Index(Box<Expr>, Box<Expr>),
-    /// `a[i:j]`
-    Slice(Box<Expr>, Option<Box<Expr>>, Option<Box<Expr>>),
-    /// Member access on a value, `m.k`.
-    Member(Box<Expr>, Arc<str>),
-    /// A call of a built-in function. Higher-order functions take an [`Expr::Lambda`] as their last argument.
-    Call(Builtin, Vec<Expr>),
-    /// A call of a user-defined function, with all arguments in parameter order.
-    CallFn(u32, Vec<Expr>),
-    /// Parameter slots and body of a lambda. Occurs only as an argument of `map`, `filter`, `any` or `all`; see also
-    /// [`Expr::Apply`].
-    Lambda(Vec<u32>, Box<Body>),
-    /// A call of a lambda bound by `let`: parameter slots, body and arguments.
-    Apply(Vec<u32>, Box<Body>, Vec<Expr>),
-    /// Conversion to a declared type. Evaluates to null if it fails.
-    Convert(Type, Box<Expr>),
-    /// A property of the records captured in a slot (sequence), or an input's record (join, [`Capture::Record`] only).
-    Captured(u32, Capture),
-    /// Sequences only: time of the first captured record of a match.
-    MatchStart,
-}
-
-/// A property of the records captured in a slot. Column numbers refer to the slot.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub enum Capture {
-    /// `b.len`, `b.count`, `count(b)`
-    Count,
-    /// All records as an array of maps.
-    Records,
-    /// Column of the first record.
-    First(u32),
-    /// Column of the last record.
-    Last(u32),
-    /// Column of the record before the candidate, or null: `prev(b).f`.
-    Previous(u32),
-    /// Column of record `i`, or null if out of range. As in `a[i]`, negative indices count from the end.
-    At(u32, Box<Expr>),
-    /// Time of the last record.
-    Time,
-    /// The only or last record as a map, or null.
-    Record,
-    /// An aggregate over the records. Its argument reads each record through [`Expr::Of`] on this slot.
-    Aggregate(Box<AggregateCall>),
-}
-
-/// Body of a lambda.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub enum Body {
-    Expr(Expr),
-    /// A block, whose value is determined like that of a function body.
-    Block(Vec<Stmt>),
-}
-
-/// Built-in functions (docs/language/functions.md). Synonyms share a variant.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-#[allow(missing_docs)]
-pub enum Builtin {
-    Abs,
-    Sqrt,
-    Ln,
-    Log10,
-    Exp,
-    Sin,
-    Cos,
-    Tan,
-    Floor,
-    Ceil,
-    Round,
-    Pow,
-    Min,
-    Max,
-    Clamp,
-    Len,
-    Reverse,
-    First,
-    Last,
-    Push,
-    Pop,
-    Sort,
-    Unique,
-    Sum,
-    Avg,
-    Contains,
-    Get,
-    Set,
-    Keys,
-    Values,
-    RangeFn,
-    MapFn,
-    FilterFn,
-    AnyFn,
-    AllFn,
-    Trim,
-    Lower,
-    Upper,
-    StartsWith,
-    EndsWith,
-    Split,
-    Replace,
-    Substring,
-    Join,
-    Concat,
-    ToString,
-    ToInt,
-    ToFloat,
-    ToTimestamp,
-    Seconds,
-    Millis,
-    TypeOf,
-    IsNull,
-    IsInt,
-    IsFloat,
-    IsString,
-    IsBool,
-    IsArray,
-    IsMap,
-    Coalesce,
-    IfNull,
-    Year,
-    Month,
-    Day,
-    Weekday,
-    Hour,
-    Minute,
-    Second,
-    FormatTime,
-    ParseTime,
-    StartOf,
-    Matches,
-    Extract,
-    ExtractAll,
-    ReplaceMatches,
-    Like,
-    IndexOf,
-    PadLeft,
-    PadRight,
-    Sha256,
-    ParseJson,
-    ToJson,
-    FromBase64,
-    FromHex,
-    ToBase64,
-    ToHex,
-    Unpack,
-    MinOf,
-    MaxOf,
-    Asin,
-    Acos,
-    Atan,
-    Atan2,
-    Distance,
-    InPolygon,
-    InNetwork,
-    Captures,
-    AddTime,
-    /// A duration as an int, by which aggregate functions take it. Programs cannot call it.
-    Nanos,
 }

@@ -98,8 +98,10 @@ pub fn any_case(area: Area, seed: u64) -> Case {
     loop {
         let pace = Pace::pick(area, &mut random);
         let program = program(area, pace, &mut random);
-        // The generator tracks neither types nor conflicting step clauses, so retry on these errors.
-        let unforeseen: &[&str] = if area == Area::Steps { &["E0301", "E0403", "E0405", "E0905"] } else { &["E0301"] };
+        // The generator tracks neither types nor conflicting step clauses, so retry on these errors. With
+        // E0801, a stored program truncates a quotient, which the language does not.
+        let unforeseen: &[&str] =
+            if area == Area::Steps { &["E0301", "E0403", "E0405", "E0801", "E0905"] } else { &["E0301", "E0801"] };
         if is_deterministic(&program) && !has_error(&vpl(&program), unforeseen) {
             let (events, format) = events::make(&mut random, &program, pace);
             let mut case = Case { program, events, format };

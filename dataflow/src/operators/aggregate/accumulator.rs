@@ -1,6 +1,7 @@
 //! Accumulators for aggregate functions (docs/language/functions.md). Accumulators of the same call can be merged,
 //! however the input was split. Order-dependent ones store (event time, arrival) with their values.
 
+use super::held;
 use super::numbers::{Compensated, Moments, Sum};
 use super::sketch::Sketch;
 use crate::column::{Column, Prim};
@@ -402,7 +403,8 @@ impl Accumulators {
                     rank_pair(largest, k, &mut all[slot], (rank, value));
                 }
                 (kind, Some((Value::Time(time), _))) if kind.holds_values() => {
-                    all[slot].extend(kind.held_value(&value).map(|held| ((*time, rank.1, rank.2), held)));
+                    let rank = (*time, rank.1, rank.2);
+                    all[slot].extend(held::stored(kind, value).map(|held| (rank, held)));
                 }
                 (AccumulatorKind::Values, _) => all[slot].push((rank, value)),
                 (AccumulatorKind::Numbers, _) if number(&value).is_some() => all[slot].push((rank, value)),
@@ -468,37 +470,26 @@ impl Accumulators {
         }
     }
 
-    /// If values hold, sets a group to the value of another group that holds at `time`. Returns whether there is one.
-    ///
-    /// The null that ends a value is kept too, so that a late record from before it does not hold.
+    /// Returns the times and values of a group whose values hold, in order.
+    pub fn timed_values(&self, slot: usize) -> impl DoubleEndedIterator<Item = (i64, &Value)> {
+        let mut ordered = match self {
+            Accumulators::Values(kind, all) if kind.holds_values() => Vec::from_iter(&all[slot]),
+            _ => Vec::new(),
+        };
+        ordered.sort_by_key(|(rank, _)| *rank);
+        ordered.into_iter().map(|(rank, value)| (rank.0, value))
+    }
+
+    /// If values hold, sets a group to those of another group that hold at `time`. Returns whether there are any.
     pub fn hold(&mut self, slot: usize, other: &Accumulators, from: usize, time: i64) -> bool {
-        let (Accumulators::Values(kind, all), Accumulators::Values(_, values)) = (self, other) else { return false };
+        let Accumulators::Values(kind, all) = self else { return false };
         if !kind.holds_values() {
             return false;
         }
-        let earlier = values[from].iter().filter(|(rank, _)| rank.0 <= time);
-        // It precedes the values of the same time that the next window has itself.
-        let last = earlier.max_by_key(|(rank, _)| *rank);
-        all[slot] = Vec::from_iter(last.map(|(rank, of)| ((rank.0, 0, 0), of.clone())));
-        last.is_some_and(|(_, value)| *value != Value::Null)
-    }
-
-    /// The value of a function that holds values over a group, for the window with these bounds.
-    pub fn time_weighted(&self, function: AggregateFn, slot: usize, start: i64, end: i64) -> Value {
-        let Accumulators::Values(_, all) = self else { return Value::Null };
-        let mut ordered: Vec<&(Rank, Value)> = all[slot].iter().collect();
-        ordered.sort_by_key(|(rank, _)| *rank);
-        let time = |place: usize| ordered.get(place).map_or(end, |(rank, _)| rank.0.min(end).max(start));
-        let mut sum = Compensated::default();
-        let mut total = 0;
-        for (place, (_, value)) in ordered.iter().enumerate() {
-            let Some(number) = level(value) else { continue };
-            let length = time(place + 1).abs_diff(time(place));
-            sum.add(number * length as f64);
-            total += length;
-        }
-        let last = ordered.last().and_then(|(_, value)| level(value));
-        time_weighted(function, total, last, |divisor| sum.value() / divisor)
+        let kept = held::in_force(other.timed_values(from).filter(|(since, _)| *since <= time));
+        // They precede the values of the same time that the next window has itself.
+        all[slot] = kept.iter().map(|(since, value)| ((*since, 0, 0), (*value).clone())).collect();
+        kept.iter().any(|(_, value)| held::has_value(value))
     }
 
     /// The value of a function over a group.
@@ -539,22 +530,6 @@ pub fn accumulate(function: AggregateFn, values: impl Iterator<Item = Value>) ->
 pub fn pair(value: &Value) -> Option<(&Value, &Value)> {
     let Value::Array(parts) = value else { return None };
     parts.first().zip(parts.get(1))
-}
-
-/// Returns the number that a held value stands for, or `None` if its time does not count.
-pub fn level(held: &Value) -> Option<f64> {
-    if *held == Value::Bool(true) { Some(1.0) } else { number(held) }
-}
-
-/// The value of a function that holds values, given the ns that count and the last [`level`]. `area_over` divides the
-/// sum of each level times its ns.
-pub fn time_weighted(function: AggregateFn, length: u64, last: Option<f64>, area_over: impl Fn(f64) -> f64) -> Value {
-    match function {
-        AggregateFn::TimeIn => i64::try_from(length).map_or(Value::Null, Value::Duration),
-        AggregateFn::Integral(per) => finite(area_over(per as f64)),
-        _ if length == 0 => last.map_or(Value::Null, finite),
-        _ => finite(area_over(length as f64)),
-    }
 }
 
 /// Inserts a pair into a ranking of at most `k`. Among equals, the earlier record comes first.

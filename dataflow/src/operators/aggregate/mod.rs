@@ -8,6 +8,7 @@
 //! ```
 
 pub(crate) mod accumulator;
+pub(super) mod held;
 mod numbers;
 pub(super) mod ranked_counts;
 pub(super) mod released;
@@ -26,6 +27,7 @@ use crate::state::key::partition_text;
 use crate::state::snapshot::{SnapshotError, SnapshotReader};
 use crate::state::sparse::{CompactionTrigger, SlotMapping};
 use accumulator::{Accumulators, Argument, Rank, SavedAccumulator};
+use held::HeldExpr;
 use rarog_plan::eval::interpreter::revision;
 use rarog_plan::plan::{
     AccumulatorKind, Aggregate, AggregateCall, AggregateFn, BinOp, ColumnDef, Expr, Layout, Op, Window,
@@ -43,6 +45,8 @@ pub struct AggregateCalls {
     states: Vec<(AccumulatorKind, Option<Kernel>)>,
     /// By accumulator.
     terms: Vec<Option<SummedTerms>>,
+    /// By accumulator.
+    held: Vec<Option<HeldExpr>>,
     /// For each call its function and the state it reads.
     calls: Vec<(AggregateFn, usize)>,
     keys: usize,
@@ -102,11 +106,21 @@ impl AggregateCalls {
         };
         let sliding = AccumulatorSet((0..specs.len().min(64)).filter(slides).map(|state| 1 << state).sum());
         let terms = specs.iter().map(|call| SummedTerms::of(call, context)).collect();
+        let held = specs.iter().map(|call| HeldExpr::of(call, context)).collect();
         let states = specs.into_iter().map(state).collect();
         let shape = ResultLayout { calls: calls.len() as u32, keys: keys as u32, reads_partition: Cell::new(false) };
         let synthetic = shape.layout();
         let items = aggregate.items.iter().map(|item| compile(&shape.lower(item), &synthetic)).collect();
-        AggregateCalls { states, terms, calls, keys, reads_partition: shape.reads_partition.get(), items, sliding }
+        AggregateCalls {
+            states,
+            terms,
+            held,
+            calls,
+            keys,
+            reads_partition: shape.reads_partition.get(),
+            items,
+            sliding,
+        }
     }
 
     /// Creates an empty set of groups.
@@ -477,7 +491,8 @@ impl AggregateResults {
             let states = &group.groups.states[*state];
             let value = match group.window {
                 Some(window) if function.holds_values() => {
-                    states.time_weighted(*function, group.slot, window.start, window.end)
+                    let values = states.timed_values(group.slot);
+                    held::of_window(*function, calls.held[*state].as_ref(), values, window.start..window.end)
                 }
                 _ => states.result(*function, group.slot),
             };

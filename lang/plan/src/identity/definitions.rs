@@ -2,7 +2,7 @@
 
 use super::process::EmittingFunction;
 use super::remembered::RememberedItems;
-use super::{Definition, Rules, define};
+use super::{Definition, IdentityRules, define};
 use crate::plan::{
     Aggregate, AggregateCall, BinOp, Body, Builtin, Capture, ColumnSource, Expr, Join, Key, Layout, Node, NodeId, Op,
     Plan, Remember, Sequence, SequenceEvent, SequenceSummary, Window,
@@ -31,7 +31,7 @@ pub(super) struct DefinedRecords {
 
 pub(super) struct Definitions<'p> {
     pub plan: &'p Plan,
-    pub rules: Rules,
+    pub rules: IdentityRules,
     nodes: Vec<DefinedRecords>,
     functions: Vec<Cell<Option<Definition>>>,
 }
@@ -45,7 +45,7 @@ pub(super) fn any_of(definitions: impl IntoIterator<Item = Definition>) -> Defin
 }
 
 impl<'p> Definitions<'p> {
-    pub fn of(plan: &'p Plan, rules: Rules) -> Definitions<'p> {
+    pub fn of(plan: &'p Plan, rules: IdentityRules) -> Definitions<'p> {
         let functions = vec![Cell::new(None); plan.functions.len()];
         let mut known = Definitions { plan, rules, nodes: Vec::with_capacity(plan.nodes.len()), functions };
         for (number, node) in (0..).zip(&plan.nodes) {
@@ -119,7 +119,7 @@ impl<'p> Definitions<'p> {
     /// Returns the division in `to_int(a / b)`. A stored program has it without the call.
     fn truncated<'e>(&self, expr: &'e Expr) -> Option<&'e Expr> {
         match (expr, self.rules) {
-            (Expr::Call(Builtin::ToInt, args), Rules::Current)
+            (Expr::Call(Builtin::ToInt, args), IdentityRules::Current)
                 if let [Expr::Binary(BinOp::TruncDiv, ..)] = args[..] =>
             {
                 args.first()
@@ -130,7 +130,7 @@ impl<'p> Definitions<'p> {
 
     /// Returns the argument of a call without what ends a held value, which only selects the time that counts.
     pub fn argument(&self, call: &AggregateCall) -> Option<Expr> {
-        let (Some((filter, value, _)), Rules::Current) = (call.held_parts(), self.rules) else {
+        let (Some((filter, value, _)), IdentityRules::Current) = (call.held_parts(), self.rules) else {
             return call.argument.clone();
         };
         Some(Expr::Array(filter.into_iter().chain([value]).cloned().collect()))

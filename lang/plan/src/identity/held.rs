@@ -3,7 +3,7 @@
 use super::definitions::{Definitions, steps};
 use super::needs::{self, FieldNeed, calls_of};
 use super::remembered::RememberedItems;
-use super::{Definition, HeldField, HeldValue, Rules, StateIdentity, define};
+use super::{Definition, HeldField, HeldValue, IdentityRules, StateIdentity, define};
 use crate::describe::{ExprNames, input_layout};
 use crate::plan::{
     Aggregate, AggregateCall, ColumnSource, Expr, Join, LookupWait, Node, NodeId, Op, Plan, Reach, Remember, Sequence,
@@ -62,7 +62,7 @@ pub(super) fn identity(known: &Definitions, number: NodeId, needs: &[Vec<FieldNe
     let reaches = identity.values.iter().flat_map(|value| value.reach).map(|of| (of.duration, of.records, of.carries));
     identity.definition = define!(shape, results.conditions, results.sources, values, Vec::from_iter(reaches));
     let gaps = Vec::from_iter(calls(&node.op).filter_map(|call| call.held_parts()?.2));
-    if !gaps.is_empty() && known.rules == Rules::Current {
+    if !gaps.is_empty() && known.rules == IdentityRules::Current {
         identity.definition = define!(identity.definition, gaps);
     }
     identity

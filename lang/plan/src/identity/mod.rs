@@ -145,7 +145,7 @@ pub struct OperatorIdentity {
 
 /// The rules by which a program was compiled, and by which its state is defined.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Rules {
+enum IdentityRules {
     Current,
     /// See [`migrate`].
     Earlier,
@@ -159,10 +159,10 @@ pub struct ProgramIdentity {
 
 impl ProgramIdentity {
     pub fn of(plan: &Plan) -> ProgramIdentity {
-        ProgramIdentity::by(plan, Rules::Current)
+        ProgramIdentity::by(plan, IdentityRules::Current)
     }
 
-    fn by(plan: &Plan, rules: Rules) -> ProgramIdentity {
+    fn by(plan: &Plan, rules: IdentityRules) -> ProgramIdentity {
         let definitions = Definitions::of(plan, rules);
         let needs = needs::of_columns(plan);
         let mut operators = BTreeMap::new();
@@ -194,12 +194,12 @@ impl ProgramIdentity {
 
 /// Returns the definition of what each node produces.
 pub fn result_definitions(plan: &Plan) -> Vec<Definition> {
-    let definitions = Definitions::of(plan, Rules::Current);
+    let definitions = Definitions::of(plan, IdentityRules::Current);
     (0..plan.nodes.len() as NodeId).map(|node| definitions.of_results(node)).collect()
 }
 
 pub(crate) fn column_definitions(plan: &Plan, node: NodeId) -> Vec<Definition> {
-    Definitions::of(plan, Rules::Current).records(node).columns.clone()
+    Definitions::of(plan, IdentityRules::Current).records(node).columns.clone()
 }
 
 /// Defines what trailing aggregates retain. Their arguments are among these columns.

@@ -1,7 +1,7 @@
 //! The aggregate functions and their [properties](AggregateFn::properties), which the checker, `explain` and plan
 //! descriptions read. The dataflow crate implements the functions.
 
-use crate::value::{Type, Value};
+use crate::value::Type;
 use serde::{Deserialize, Serialize};
 use std::fmt::Display;
 
@@ -81,18 +81,6 @@ impl AccumulatorKind {
     /// Returns whether each value holds until the next one.
     pub fn holds_values(self) -> bool {
         matches!(self, AccumulatorKind::TimedNumbers | AccumulatorKind::TimedFlags)
-    }
-
-    /// Returns the value that holds from a record on, or `None` if its argument leaves the previous one in force. Null
-    /// begins a gap.
-    pub fn held_value(self, argument: &Value) -> Option<Value> {
-        let Value::Array(parts) = argument else { return None };
-        match (self, &parts[..]) {
-            (AccumulatorKind::TimedNumbers, [_, value @ (Value::Int(_) | Value::Float(_)), ..])
-            | (AccumulatorKind::TimedFlags, [_, value @ Value::Bool(_), ..]) => Some(value.clone()),
-            (_, [_, _, Value::Bool(true)]) => Some(Value::Null),
-            _ => None,
-        }
     }
 }
 

@@ -268,10 +268,12 @@ impl<'c, 'a> Chain<'c, 'a> {
                 AstOp::EmitAs { word, ty, args } => {
                     let word = Ident { name: "emit".into(), span: *word };
                     self.check_position(&word, index);
+                    self.refuse_mixed_inputs(args);
                     self.emit(&word, Some(ty), args);
                 }
                 AstOp::Call(name, args) => {
                     self.check_position(name, index);
+                    self.refuse_mixed_inputs(args);
                     self.operator(name, args);
                 }
                 AstOp::Not(word, _) => {

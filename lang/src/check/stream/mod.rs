@@ -16,6 +16,7 @@ mod items;
 mod join;
 mod key_clocks;
 mod lints;
+mod mixed_inputs;
 mod record;
 mod remember;
 mod routing;

@@ -9,7 +9,7 @@
 
 use super::exact_sum::{Addend, ExactSum};
 use super::summary::Covered;
-use crate::operators::aggregate::accumulator::{level, time_weighted};
+use crate::operators::aggregate::held::{level, time_weighted};
 use crate::state::heap_size::heap_size;
 use rarog_plan::plan::TrailingRange;
 use rarog_plan::value::Value;

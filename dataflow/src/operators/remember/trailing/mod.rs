@@ -8,8 +8,8 @@
 //!            └─ avg(x, over: 1h, current: false) ─┘ covers 4..8
 //! ```
 //! Invariant: a result depends only on the covered values, and not on those that have left. Snapshots therefore hold
-//! only times and series, and the next record of a key rebuilds its summaries. For `carry: true`, a series starts with one
-//! further value: the one that was in force before the others.
+//! only times and series, and the next record of a key rebuilds its summaries. With `carry: true` or operands, a series starts
+//! with one further value: the one that was in force before the others.
 
 mod block_queue;
 mod exact_sum;
@@ -21,6 +21,7 @@ use super::{RowEvaluator, RowExpr};
 use crate::column::from_values;
 use crate::interface::OperatorContext;
 use crate::kernel::RowRecord;
+use crate::operators::aggregate::held::{HeldExpr, states_operand};
 use crate::operators::aggregate::skipped_values::{self, SummedTerms};
 use crate::state::heap_size::heap_size;
 use crate::state::snapshot::SnapshotError;
@@ -134,6 +135,7 @@ struct Call {
     /// The values of the current batch that its function may skip.
     irregular: Vec<Value>,
     terms: Option<SummedTerms>,
+    held: Option<HeldExpr>,
 }
 
 pub struct TrailingCalls {
@@ -161,7 +163,8 @@ impl TrailingCalls {
             let series = retained.iter().position(|argument| **argument == plan.call.argument)?;
             let appends = calls.iter().all(|earlier| earlier.series != series);
             let terms = SummedTerms::of(&plan.call, context);
-            calls.push(Call { plan: plan.clone(), index, series, appends, irregular: Vec::new(), terms });
+            let held = HeldExpr::of(&plan.call, context);
+            calls.push(Call { plan: plan.clone(), index, series, appends, irregular: Vec::new(), terms, held });
         }
         (!calls.is_empty()).then(|| TrailingCalls {
             results: vec![Value::Null; calls.len()],
@@ -308,7 +311,14 @@ impl RecordStep<'_> {
             let series = &mut series[call.series];
             if call.appends {
                 let record = RowRecord { parts: &[items, previous, results], ..*record };
-                series.push(arguments[call.series].as_ref().map(|argument| argument.eval(evaluator, &record)));
+                let value = arguments[call.series].as_ref().map(|argument| argument.eval(evaluator, &record));
+                series.push(match (&call.held, value) {
+                    (Some(held), Some(value)) if states_operand(&value) => {
+                        let earlier = (0..series.len()).map(|age| series.get(age)).find(states_operand);
+                        Some(held.complete(value, &earlier.unwrap_or_default()))
+                    }
+                    (_, value) => value,
+                });
             }
             let carried_into = call.plan.carries.then_some(call.plan.over);
             let values = Covered { function, carried_into, series, times, end: *end, now: self.time };
@@ -330,8 +340,8 @@ impl RecordStep<'_> {
         for (index, series) in series.iter_mut().enumerate() {
             let readers = self.calls.calls.iter().zip(&*states).filter(|(call, _)| call.series == index);
             let mut needed = readers.clone().map(|(_, state)| (*end - state.covered.start) as usize).max().unwrap_or(0);
-            let carrying = readers.map(|(call, _)| &call.plan).filter(|plan| plan.carries);
-            let kinds = carrying.map(|plan| plan.call.function.accumulator());
+            let carrying = readers.filter(|(call, _)| call.plan.carries || call.held.is_some());
+            let kinds = carrying.map(|(call, _)| call.plan.call.function.accumulator());
             if series.move_up(needed, |value| kinds.clone().any(|kind| kind.held_value(value).is_some())) {
                 needed += 1;
             }

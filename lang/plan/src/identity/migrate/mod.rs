@@ -16,7 +16,7 @@ pub use lineage::{Lineage, identities};
 pub use rules::earlier_plans;
 
 use super::{
-    HeldField, HeldValue, OperatorIdentity, ProgramIdentity, Rules, StableId, StateIdentity, StateMatch, define,
+    HeldField, HeldValue, IdentityRules, OperatorIdentity, ProgramIdentity, StableId, StateIdentity, StateMatch, define,
 };
 use crate::plan::{NodeId, Op, Plan};
 use serde::{Deserialize, Serialize};
@@ -51,14 +51,14 @@ pub fn is_program(plan: &Plan, id: StableId) -> bool {
     let plan = &earlier_plans(plan)[0];
     let mut sorted = Vec::from_iter(ids::stable_ids(plan).iter().map(StableId::to_string));
     sorted.sort();
-    StableId::of_text(&sorted.concat()) == id || ProgramIdentity::by(plan, Rules::Earlier).id == id
+    StableId::of_text(&sorted.concat()) == id || ProgramIdentity::by(plan, IdentityRules::Earlier).id == id
 }
 
 /// Returns the operators of `old` as `new` finds them in a checkpoint that an earlier release has written.
 pub fn as_stored_earlier(old: &Plan, new: &Plan, of_new: &ProgramIdentity) -> Vec<OperatorIdentity> {
     let old = &earlier_plans(old)[0];
     let all = identities(old);
-    let of_old = ProgramIdentity::by(old, Rules::Earlier);
+    let of_old = ProgramIdentity::by(old, IdentityRules::Earlier);
     let stored = Vec::from_iter(of_old.operators.iter().map(|(node, operator)| {
         let (id, mut lineage) = all[*node as usize].clone();
         if let Some(lineage) = &mut lineage {
@@ -84,7 +84,7 @@ pub fn current(stored: &[StoredOperator], plan: &Plan, program: &ProgramIdentity
     }
     let mut taken = BTreeMap::new();
     for earlier in earlier_plans(plan) {
-        let of_earlier = ProgramIdentity::by(&earlier, Rules::Earlier);
+        let of_earlier = ProgramIdentity::by(&earlier, IdentityRules::Earlier);
         let found = if stored.iter().all(|operator| operator.identity.identity.is_some()) {
             let heirs = StateMatch::new(&unconverted, &Vec::from_iter(of_earlier.operators.values())).heirs;
             let stored_state = |from: usize| (from, unconverted[from].state.clone());

@@ -132,20 +132,23 @@ impl<'e> BoundCall<'e> {
         let mut argument = match function {
             _ if function.holds_values() => {
                 let value = value?;
-                let mut ends = gaps.map(|gaps| Expr::Const(Value::Bool(gaps)));
+                let mut tail = Vec::from_iter(gaps.map(|gaps| Expr::Const(Value::Bool(gaps))));
                 if gaps.is_none() && !expressions.has_v5_rules() {
                     match self.filter.zip(filter.as_ref()) {
                         Some((written, filter)) if held::selects_tag(filter, &[&value]) => {
                             expressions.report(held::undecided_gaps(written.span, name));
                         }
-                        _ => ends = Some(held::ends(&value, filter.as_ref(), &mut |column| scope.sent_null(column))),
+                        _ => {
+                            tail =
+                                held::ends_and_operands(&value, filter.as_ref(), &mut |column| scope.sent_null(column))
+                        }
                     }
                 }
-                let value = match filter.take_if(|_| ends.is_some() && gaps != Some(false)) {
+                let value = match filter.take_if(|_| !tail.is_empty() && gaps != Some(false)) {
                     Some(filter) => Expr::If(filter.into(), value.into(), Expr::Const(Value::Null).into()),
                     None => value,
                 };
-                Some(Expr::Array([Expr::EventTime, value].into_iter().chain(ends).collect()))
+                Some(Expr::Array([Expr::EventTime, value].into_iter().chain(tail).collect()))
             }
             AggregateFn::FirstWhere | AggregateFn::LastWhere => Some(Expr::Array(Vec::from_iter(value))),
             _ if function.ranks() => Some(Expr::Array(by.into_iter().chain(value).collect())),

@@ -1,6 +1,7 @@
 //! When a record ends the value that `time_avg`, `time_in` or `integral` holds.
 //!
-//! A record that lacks the fields says nothing, so the value holds. One that has them and gives no value ends it.
+//! A record that lacks the fields says nothing, so the value holds. One that has them and gives no value ends it. Of
+//! several fields, each holds by itself.
 
 use crate::ast::Ident;
 use crate::diagnostic::Diagnostic;
@@ -12,11 +13,34 @@ use std::cell::{Cell, RefCell};
 /// See [`Scope::sent_null`](crate::check::scope::Scope::sent_null).
 pub type SentNull<'s> = &'s mut dyn FnMut(u32) -> Option<Expr>;
 
-/// Returns the condition under which a record without a value ends the one before.
-pub fn ends(value: &Expr, filter: Option<&Expr>, sent_null: SentNull) -> Expr {
-    let Some(filter) = filter else { return is_stated(value, sent_null) };
-    let both = Expr::Array(vec![filter.clone(), value.clone()]);
-    Expr::Or(not(filter.clone()).into(), is_stated(&both, sent_null).into())
+/// Returns the parts of the [argument](crate::plan::held_operands) that follow the value, without `gaps:`.
+pub fn ends_and_operands(value: &Expr, filter: Option<&Expr>, sent_null: SentNull) -> Vec<Expr> {
+    let both = Expr::Array(filter.into_iter().chain([value]).cloned().collect());
+    let mut parts = vec![match filter {
+        Some(filter) => Expr::Or(not(filter.clone()).into(), is_stated(&both, sent_null).into()),
+        None => is_stated(value, sent_null),
+    }];
+    let operands = outermost(&both, is_operand);
+    if operands.len() > 1 {
+        for operand in operands {
+            let flag = is_stated(&operand, sent_null);
+            parts.extend([operand, flag]);
+        }
+    }
+    parts
+}
+
+/// Returns whether an expression holds as a whole: it reads the record, or says what a missing field means.
+fn is_operand(expr: &Expr) -> bool {
+    use Expr::{Coalesce, Const, EventTime, EventType, If, IsNull, Record, Revision, WindowEnd, WindowStart};
+    match expr {
+        Record | EventTime | EventType | WindowStart | WindowEnd | Revision => true,
+        Coalesce(..) | IsNull(_) => expr.outer_locals().is_empty(),
+        If(_, then, otherwise) if [then, otherwise].iter().any(|branch| ***branch == Const(Value::Null)) => {
+            expr.outer_locals().is_empty()
+        }
+        _ => is_field(expr),
+    }
 }
 
 /// Returns a condition that is true if a record has all the fields of a value, or has one of them as null.
@@ -52,13 +76,21 @@ fn is_field(expr: &Expr) -> bool {
 }
 
 fn fields(expr: &Expr) -> Vec<Expr> {
+    outermost(expr, is_field)
+}
+
+/// Returns the distinct parts that are wanted, without looking inside them.
+fn outermost(expr: &Expr, is_wanted: fn(&Expr) -> bool) -> Vec<Expr> {
     let found = RefCell::new(Vec::new());
     expr.map(&|part| {
+        if !is_wanted(part) {
+            return None;
+        }
         let mut found = found.borrow_mut();
-        if is_field(part) && !found.contains(part) {
+        if !found.contains(part) {
             found.push(part.clone());
         }
-        is_field(part).then_some(Expr::Record)
+        Some(Expr::Record)
     });
     found.into_inner()
 }

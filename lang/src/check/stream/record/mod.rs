@@ -23,6 +23,7 @@ use crate::value::{Type, Value};
 use match_scope::MatchScope;
 use match_shape::{MatchKind, MatchShape, REVISION};
 use shape::RecordShape;
+use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
 /// The static type of the records at one point in a stream.
@@ -34,8 +35,8 @@ pub(super) struct StreamRecord {
     pub shape: RecordShape,
     /// The names that refer to the record: alias, source and event type.
     pub names: Vec<Arc<str>>,
-    /// Those of the names that only the records from some inputs of a merge have.
-    pub partial_names: Vec<Arc<str>>,
+    /// Those of the names that only the records from some inputs of a merge have, with those inputs.
+    pub partial_names: HashMap<Arc<str>, BTreeSet<usize>>,
     /// Names that went out of scope when the record was replaced.
     pub replaced: Vec<Arc<str>>,
     /// Whether `window_start` and `window_end` are defined.
@@ -61,7 +62,7 @@ impl StreamRecord {
             node,
             shape,
             names: Vec::new(),
-            partial_names: Vec::new(),
+            partial_names: HashMap::new(),
             replaced: Vec::new(),
             windowed: false,
             event: None,
@@ -232,7 +233,7 @@ impl RecordScope<'_> {
     /// Makes a value of a merged record null unless the record came through the input that `object` names.
     fn through(&mut self, object: Object, value: TypedExpr, expressions: &mut Expressions) -> TypedExpr {
         let name = &self.record.names[object.0 as usize];
-        if !self.record.partial_names.contains(name) || expressions.has_v5_rules() {
+        if !self.record.partial_names.contains_key(name) || expressions.has_v5_rules() {
             return value;
         }
         let Some(mark) = self.column(&super::graph::mark_of(name), Type::Bool) else { return value };

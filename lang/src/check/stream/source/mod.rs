@@ -280,12 +280,13 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
         }
         let shape = shape.unwrap_or_default();
         let node = self.graph.merge(Op::Merge(branches), nodes, &shape, stream, word);
-        let mut branch_counts: HashMap<Arc<str>, usize> = HashMap::new();
-        for name in names.iter().flat_map(BTreeSet::from_iter) {
-            *branch_counts.entry(name.clone()).or_default() += 1;
+        let mut partial_names: HashMap<Arc<str>, BTreeSet<usize>> = HashMap::new();
+        for (branch, names) in names.iter().enumerate() {
+            for name in names {
+                partial_names.entry(name.clone()).or_default().insert(branch);
+            }
         }
-        let partial_names =
-            branch_counts.into_iter().filter(|(_, count)| *count < names.len()).map(|(name, _)| name).collect();
+        partial_names.retain(|_, branches| branches.len() < names.len());
         let record = StreamRecord { names: names.concat(), partial_names, ..StreamRecord::new(node, shape) };
         self.graph.branch_names.insert(node, names);
         (record, clock)

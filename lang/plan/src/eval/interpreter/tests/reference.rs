@@ -47,7 +47,16 @@ impl Reference<'_> {
                 value => value,
             },
             Expr::In(a, b) if let Expr::Range(included, from, to) = &**b => {
-                access::range_contains(&self.eval(a), &self.eval(from), &self.eval(to), *included)
+                let is_number = |value: &Value| matches!(value, Value::Int(_) | Value::Float(_));
+                match [a, from, to].map(|part| self.eval(part)) {
+                    [Value::Null, ..] => Value::Null,
+                    [_, from, to] if !is_number(&from) || !is_number(&to) => Value::Null,
+                    [a, ..] if !is_number(&a) => Value::Bool(false),
+                    [a, from, to] => {
+                        let below = if *included { BinOp::Le } else { BinOp::Lt };
+                        ops::and(&ops::binary(BinOp::Le, &from, &a), &ops::binary(below, &a, &to))
+                    }
+                }
             }
             Expr::In(a, b) => ops::contains(&self.eval(a), &self.eval(b)),
             Expr::IsNull(a) => Value::Bool(self.eval(a) == Value::Null),
