@@ -3,21 +3,19 @@
 //! A group stores each value with its time. If the value has [operands](held_operands), it stores the whole argument
 //! instead, because only the order of all records shows which operands are in force for one that lacks some.
 
+use super::accumulator::number;
 use super::numbers::Compensated;
-use crate::interface::OperatorContext;
 use crate::operators::row_expr::{RowEvaluator, RowExpr};
 use rarog_plan::eval::interpreter::RecordAccess;
 use rarog_plan::eval::ops::finite;
 use rarog_plan::plan::{AccumulatorKind, AggregateCall, AggregateFn, HELD_PREFIX, held_operands};
 use rarog_plan::value::Value;
-use std::cell::RefCell;
 use std::ops::Range;
 
 /// Computes a value from its operands.
 pub struct HeldExpr {
     kind: AccumulatorKind,
     value: RowExpr,
-    evaluator: RefCell<RowEvaluator>,
 }
 
 /// The parts of an argument after [`HELD_PREFIX`].
@@ -31,13 +29,13 @@ impl RecordAccess for OperandRecord<'_> {
 
 impl HeldExpr {
     /// Returns `None` unless the call holds a value that has operands.
-    pub fn of(call: &AggregateCall, context: &OperatorContext) -> Option<HeldExpr> {
+    pub fn of(call: &AggregateCall) -> Option<HeldExpr> {
         let value = RowExpr::of(&call.value_of_operands()?);
-        Some(HeldExpr { kind: call.function.accumulator(), value, evaluator: RefCell::new(context.evaluator()) })
+        Some(HeldExpr { kind: call.function.accumulator(), value })
     }
 
     /// Takes the operands that an argument lacks from the completed one before it, and computes its value again.
-    pub fn complete(&self, argument: Value, earlier: &Value) -> Value {
+    pub fn complete(&self, argument: Value, earlier: &Value, evaluator: &mut RowEvaluator) -> Value {
         let Value::Array(parts) = &argument else { return argument };
         if held_operands(&argument).all(|operand| operand.is_some()) {
             return argument;
@@ -49,9 +47,7 @@ impl HeldExpr {
                 *place = [held.clone(), Value::Bool(true)];
             }
         }
-        let mut evaluator = self.evaluator.borrow_mut();
-        parts[1] = self.value.eval(&mut evaluator, &OperandRecord(&parts[HELD_PREFIX..]));
-        evaluator.reset();
+        parts[1] = self.value.eval(evaluator, &OperandRecord(&parts[HELD_PREFIX..]));
         Value::Array(parts.into())
     }
 }
@@ -100,12 +96,13 @@ pub fn of_window<'v>(
     expr: Option<&HeldExpr>,
     ordered: impl Iterator<Item = (i64, &'v Value)>,
     window: Range<i64>,
+    evaluator: &mut RowEvaluator,
 ) -> Value {
     let mut earlier = Value::Null;
     let mut levels = ordered.map(|(time, value)| {
         let level = match expr {
             Some(expr) if states_operand(value) => {
-                earlier = expr.complete(value.clone(), &earlier);
+                earlier = expr.complete(value.clone(), &earlier, evaluator);
                 expr.kind.held_value(&earlier).as_ref().and_then(level)
             }
             _ => level(value),
@@ -129,12 +126,7 @@ pub fn of_window<'v>(
 
 /// Returns the number that a held value stands for, or `None` if its time does not count.
 pub fn level(held: &Value) -> Option<f64> {
-    match *held {
-        Value::Bool(true) => Some(1.0),
-        Value::Int(int) => Some(int as f64),
-        Value::Float(float) => Some(float),
-        _ => None,
-    }
+    if *held == Value::Bool(true) { Some(1.0) } else { number(held) }
 }
 
 /// The value of a function that holds values, given the ns that count and the last [`level`]. `area_over` divides the

@@ -27,6 +27,7 @@ use crate::state::key::partition_text;
 use crate::state::snapshot::{SnapshotError, SnapshotReader};
 use crate::state::sparse::{CompactionTrigger, SlotMapping};
 use accumulator::{Accumulators, Argument, Rank, SavedAccumulator};
+use crate::operators::row_expr::RowEvaluator;
 use held::HeldExpr;
 use rarog_plan::eval::interpreter::revision;
 use rarog_plan::plan::{
@@ -35,7 +36,7 @@ use rarog_plan::plan::{
 use rarog_plan::value::{Type, Value};
 use sketch::EXACT_VALUES;
 use skipped_values::SummedTerms;
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -47,6 +48,8 @@ pub struct AggregateCalls {
     terms: Vec<Option<SummedTerms>>,
     /// By accumulator.
     held: Vec<Option<HeldExpr>>,
+    /// Evaluates `held`.
+    evaluator: RefCell<RowEvaluator>,
     /// For each call its function and the state it reads.
     calls: Vec<(AggregateFn, usize)>,
     keys: usize,
@@ -106,7 +109,7 @@ impl AggregateCalls {
         };
         let sliding = AccumulatorSet((0..specs.len().min(64)).filter(slides).map(|state| 1 << state).sum());
         let terms = specs.iter().map(|call| SummedTerms::of(call, context)).collect();
-        let held = specs.iter().map(|call| HeldExpr::of(call, context)).collect();
+        let held = specs.iter().map(|call| HeldExpr::of(call)).collect();
         let states = specs.into_iter().map(state).collect();
         let shape = ResultLayout { calls: calls.len() as u32, keys: keys as u32, reads_partition: Cell::new(false) };
         let synthetic = shape.layout();
@@ -115,6 +118,7 @@ impl AggregateCalls {
             states,
             terms,
             held,
+            evaluator: RefCell::new(context.evaluator()),
             calls,
             keys,
             reads_partition: shape.reads_partition.get(),
@@ -452,6 +456,8 @@ pub struct AggregateResults {
     /// One per result, if there is a window.
     windows: Vec<Released>,
     extra_weight: usize,
+    /// The positions of those whose held values have exceeded a limit.
+    limit_hits: Vec<u64>,
 }
 
 impl AggregateResults {
@@ -465,6 +471,7 @@ impl AggregateResults {
             partition: Vec::new(),
             windows: Vec::new(),
             extra_weight: 0,
+            limit_hits: Vec::new(),
         }
     }
 
@@ -492,7 +499,14 @@ impl AggregateResults {
             let value = match group.window {
                 Some(window) if function.holds_values() => {
                     let values = states.timed_values(group.slot);
-                    held::of_window(*function, calls.held[*state].as_ref(), values, window.start..window.end)
+                    let expr = calls.held[*state].as_ref();
+                    let evaluator = &mut *calls.evaluator.borrow_mut();
+                    let value = held::of_window(*function, expr, values, window.start..window.end, evaluator);
+                    if evaluator.limit_hit() {
+                        evaluator.reset();
+                        self.limit_hits.push(pos);
+                    }
+                    value
                 }
                 _ => states.result(*function, group.slot),
             };
@@ -554,11 +568,13 @@ impl AggregateResults {
             tags: None,
         };
         let mut items = Vec::with_capacity(calls.items.len());
+        let mut limit_hits = self.limit_hits;
         for item in &mut calls.items {
             items.push(item.eval(&rows));
-            for row in item.limit_hits() {
-                context.result_limit(chunk.seq, rows.pos[row as usize] >> phase::BITS);
-            }
+            limit_hits.extend(item.limit_hits().iter().map(|row| rows.pos[*row as usize]));
+        }
+        for pos in limit_hits {
+            context.result_limit(chunk.seq, pos >> phase::BITS);
         }
         rows.columns = items;
         Some(rows)

@@ -158,6 +158,7 @@ impl Chain<'_, '_> {
             self.expressions.report(problem.help("name the key field: .partition_by(sensor_id)"));
         }
         self.drop_partition();
+        self.refuse_partial_keys(args);
         let keys = self.keys(args);
         let behind_window = self.stage == ChainStage::Windowed;
         self.partition = Some(PartitionClause {

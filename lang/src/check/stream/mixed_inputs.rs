@@ -1,4 +1,4 @@
-//! Refuses arithmetic on the fields of different inputs of a merge, which no record has together.
+//! Refuses to read fields from the inputs of a merge that do not have them.
 
 use super::chain::Chain;
 use super::record::mentions::walk_while;
@@ -37,6 +37,23 @@ fn holds_values(function: &Ident) -> bool {
 }
 
 impl Chain<'_, '_> {
+    /// E0803
+    pub(super) fn refuse_partial_keys(&mut self, args: &[Arg]) {
+        for arg in args {
+            if let ExprKind::Name(field) = &arg.value.kind
+                && let Some(input) = self.record.partial_fields.get(field)
+                && self.graph.find_added(self.record.node, field).is_none()
+            {
+                let message = format!("{input} has no field {field}, so its records would meet no others");
+                let help = format!(
+                    "to use {input} for every key, look it up in a table; to keep it apart, write \
+                     .partition_by({field}: {field} ?? \"\")"
+                );
+                self.expressions.report(Diagnostic::new("E0803", arg.value.span, message).help(help));
+            }
+        }
+    }
+
     /// E0803
     pub(super) fn refuse_mixed_inputs(&mut self, args: &[Arg]) {
         if self.record.partial_names.is_empty() {

@@ -163,7 +163,7 @@ impl TrailingCalls {
             let series = retained.iter().position(|argument| **argument == plan.call.argument)?;
             let appends = calls.iter().all(|earlier| earlier.series != series);
             let terms = SummedTerms::of(&plan.call, context);
-            let held = HeldExpr::of(&plan.call, context);
+            let held = HeldExpr::of(&plan.call);
             calls.push(Call { plan: plan.clone(), index, series, appends, irregular: Vec::new(), terms, held });
         }
         (!calls.is_empty()).then(|| TrailingCalls {
@@ -315,7 +315,7 @@ impl RecordStep<'_> {
                 series.push(match (&call.held, value) {
                     (Some(held), Some(value)) if states_operand(&value) => {
                         let earlier = (0..series.len()).map(|age| series.get(age)).find(states_operand);
-                        Some(held.complete(value, &earlier.unwrap_or_default()))
+                        Some(held.complete(value, &earlier.unwrap_or_default(), evaluator))
                     }
                     (_, value) => value,
                 });

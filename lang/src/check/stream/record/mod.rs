@@ -37,6 +37,8 @@ pub(super) struct StreamRecord {
     pub names: Vec<Arc<str>>,
     /// Those of the names that only the records from some inputs of a merge have, with those inputs.
     pub partial_names: HashMap<Arc<str>, BTreeSet<usize>>,
+    /// The fields that an input of a merge never has, with the name of that input.
+    pub partial_fields: HashMap<Arc<str>, Arc<str>>,
     /// Names that went out of scope when the record was replaced.
     pub replaced: Vec<Arc<str>>,
     /// Whether `window_start` and `window_end` are defined.
@@ -63,6 +65,7 @@ impl StreamRecord {
             shape,
             names: Vec::new(),
             partial_names: HashMap::new(),
+            partial_fields: HashMap::new(),
             replaced: Vec::new(),
             windowed: false,
             event: None,

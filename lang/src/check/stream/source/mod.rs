@@ -259,6 +259,7 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
         let mut shape: Option<RecordShape> = None;
         let mut clock = Vec::new();
         let mut names = Vec::new();
+        let mut closed = Vec::new();
         for input in inputs {
             for (word, _) in &input.on {
                 let problem = Diagnostic::new("E0507", *word, ".on belongs to a join");
@@ -268,6 +269,11 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
             let own = input.name.iter().chain(&input.alias).map(|name| name.name.clone());
             let record = reading.record(own);
             names.push(record.names.clone());
+            if let Some(name) = record.names.last()
+                && !reading.shape.open
+            {
+                closed.push((name.clone(), reading.shape.clone()));
+            }
             let condition = conditions(&mut self.expressions, &mut self.graph, &record, &input.conditions);
             let port = nodes.iter().position(|node| *node == reading.node).unwrap_or_else(|| {
                 nodes.push(reading.node);
@@ -287,7 +293,13 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
             }
         }
         partial_names.retain(|_, branches| branches.len() < names.len());
-        let record = StreamRecord { names: names.concat(), partial_names, ..StreamRecord::new(node, shape) };
+        let lacking = |field: &Arc<str>| {
+            let (name, _) = closed.iter().find(|(_, shape)| !shape.fields.contains_key(field))?;
+            Some((field.clone(), name.clone()))
+        };
+        let partial_fields = shape.fields.keys().filter_map(lacking).collect();
+        let record =
+            StreamRecord { names: names.concat(), partial_names, partial_fields, ..StreamRecord::new(node, shape) };
         self.graph.branch_names.insert(node, names);
         (record, clock)
     }

@@ -152,7 +152,7 @@ impl Chain<'_, '_> {
             let message = format!("empty must not span more than {MAX_EMPTY_WINDOWS} windows");
             self.expressions.report(Diagnostic::new("E0502", given.span, message).help("shorten it"));
         } else if empty <= size {
-            let message = "empty has no effect: a key has been silent for longer when its first empty window ends";
+            let message = "empty must be longer than the window, or it ends before the first empty window does";
             let problem = Diagnostic::new("E0820", given.span, message);
             self.expressions.report(
                 problem.help("make it at least twice the window's size, or write empty: 0s for no empty windows"),
