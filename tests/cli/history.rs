@@ -136,7 +136,7 @@ stream Never = Other.from(other_new, history: other_old).window(5s).aggregate(n:
 }
 
 #[test]
-fn first_live_record_of_a_key_does_not_unmute_what_has_fired_before() {
+fn window_of_a_lagging_key_waits_for_its_first_live_record() {
     let scratch = Scratch::new("history-start");
     let reading =
         |minute: u32, device: &str| format!("{{\"ts\": {}, \"d\": \"{device}\"}}\n", 1_767_225_600 + 60 * minute);
@@ -151,6 +151,6 @@ fn first_live_record_of_a_key_does_not_unmute_what_has_fired_before() {
     );
     for rows in ["1", "2", "1000"] {
         let finished = run(&scratch, &program, &[], &["--batch-rows", rows]).exits(0);
-        assert_eq!(column(&finished, "d"), json!(["a"]), "{rows} rows per batch");
+        assert_eq!(column(&finished, "d"), json!(["b", "a"]), "{rows} rows per batch");
     }
 }

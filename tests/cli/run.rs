@@ -393,10 +393,11 @@ fn stderr_escapes_control_characters() {
 #[test]
 fn held_fields_that_exceed_a_limit_together_are_reported() {
     let scratch = Scratch::new("held-limit");
-    let input = scratch.file("in.evt", "@1s R { a: 100 }\n@2s R { b: 100 }\n@20s R { a: 1, b: 1 }\n");
-    let function = "fn slow(a, b):\n    var n = 0\n    for i in 0..(a ?? 0) * (b ?? 0):\n        n := n + 1\n    return n\n";
+    let input = scratch.file("in.evt", "@1s R { a: 100 }\n@2s R { b: 100 }\n@9s R { a: 1, b: 1 }\n");
+    let function =
+        "fn slow(a, b):\n    var n = 0\n    for i in 0..(a ?? 0) * (b ?? 0):\n        n := n + 1\n    return n\n";
     for (name, operator) in [
-        ("window", ".window(10s, carry: false) .aggregate(x: time_avg(slow(a, b)))"),
+        ("window", ".window(10s) .aggregate(x: time_avg(slow(a, b)))"),
         ("trailing", ".remember(x: time_avg(slow(a, b), over: 10s))"),
     ] {
         let program = scratch.file("p.vpl", format!("{function}stream S = R {operator} .emit(x)\n"));

@@ -115,7 +115,7 @@ fn key_that_silence_has_expired_returns_alike_with_any_batch_size() {
         (381, 1_767_255_046_070, 2),
         (38, 1_767_248_256_228, 2),
     ];
-    assert_eq!(alarm_results(alarm, &wrong_clocks).lines().count(), 4);
+    assert_eq!(alarm_results(alarm, &wrong_clocks).lines().count(), 1);
 }
 
 #[test]

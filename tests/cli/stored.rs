@@ -100,7 +100,7 @@ fn keyed_operators_resume_with_per_key_clocks() {
         let command = ["run", program, "--input", input, "--checkpoint-dir", folder];
         let finished = rarog_in(&scratch, &command).exits(0).stderr_has(&["resuming from checkpoint"]);
         assert!(!finished.stderr.contains("program has changed"), "{}", finished.stderr);
-        assert_eq!(finished.stdout, scratch.read(&format!("{folder}/rest.jsonl")), "{folder}");
+        assert_rest(&finished.stdout, program, folder);
     }
 }
 
@@ -149,13 +149,16 @@ fn resume_per_key_worker(release: &str) {
     }
     // Only the end of the input closes the last day of three devices, and the worker follows its file.
     expected.truncate(expected.len() - 3);
-    let text = wait_for("the results", || {
+    // Silences count from the upgrade, and the device that has stopped needs minutes of listening.
+    let has_reported = |result: &String| !result.contains(r#""stopped""#) && !result.starts_with(r#"["Silent""#);
+    expected.retain(has_reported);
+    let mut results = wait_for("the results", || {
         let text = fs::read_to_string(cluster.scratch.path("results.jsonl")).ok()?;
-        (text.matches('\n').count() >= expected.len()).then_some(text)
+        let rows = text.rsplit_once('\n')?.0.lines().map(parse);
+        let results = rows.map(|row| json!([row["stream"], row["at"], row["device"], row["v"]]).to_string());
+        let results: Vec<String> = results.filter(has_reported).take(expected.len()).collect();
+        (results.len() == expected.len()).then_some(results)
     });
-    let results = text.lines().take(expected.len()).map(parse);
-    let mut results: Vec<String> =
-        results.map(|row| json!([row["stream"], row["at"], row["device"], row["v"]]).to_string()).collect();
     results.sort();
     expected.sort();
     assert_eq!(results, expected);

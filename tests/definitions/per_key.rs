@@ -1,5 +1,4 @@
-//! `.watermark(per:)`: each key follows its own event time, independently of the others. An idle key advances with the
-//! stream's elapsed time.
+//! `.watermark(per:)`: each key follows its own event time, independently of the others.
 //!
 //! The expected results for a single key come from the engine without `per:`. The equivalence test checks when silence fires them.
 
@@ -7,7 +6,7 @@ use crate::definitions::engine::{self, Setting};
 use crate::definitions::events::Format;
 use crate::definitions::generate;
 use crate::definitions::run::{SEED, seeds};
-use crate::definitions::value::{MILLI, SECOND};
+use crate::definitions::value::{MILLI, SECOND, time_text};
 use rarog_testkit::Random;
 use std::collections::BTreeMap;
 
@@ -99,7 +98,18 @@ pub fn assert_same(found: &(Vec<String>, usize), expected: &(Vec<String>, usize)
     );
 }
 
-/// With `per:`, a program's results equal those of running each key separately.
+/// Returns whether an output raises a key after its last record.
+fn is_final_raise(line: &str, readings: &[Reading]) -> bool {
+    let output: serde_json::Value = serde_json::from_str(line).unwrap();
+    let key: usize = output["data"]["k"].as_str().unwrap().parse().unwrap();
+    let own = readings.iter().filter(|reading| reading.1 == key);
+    let last = time_text(own.map(|reading| reading.2 * MILLI).max().unwrap());
+    let time = output["timestamp"].as_str().unwrap();
+    output["data"]["alarm"] == "raised" && time.trim_end_matches('Z') > last.trim_end_matches('Z')
+}
+
+/// With `per:`, a program's results equal those of running each key separately, and are followed by the alarms that the end
+/// of the file raises.
 pub fn check_isolation(programs: u64) {
     let whole = Setting::PLAIN;
     for seed in seeds(programs) {
@@ -119,9 +129,11 @@ pub fn check_isolation(programs: u64) {
             expected.0.extend(outputs);
             expected.1 += late;
         }
+        expected.0.retain(|line| !is_final_raise(line, &readings));
         expected.0.sort_unstable();
         for setting in generate::settings(seed) {
-            let found = run(&program.replace(" W ", &of_all), &readings, setting);
+            let mut found = run(&program.replace(" W ", &of_all), &readings, setting);
+            found.0.retain(|line| !is_final_raise(line, &readings));
             assert_same(
                 &found,
                 &expected,
@@ -132,7 +144,7 @@ pub fn check_isolation(programs: u64) {
 }
 
 /// Whatever the clocks do, each record is in one window or late, and batches and threads change nothing. A record is late only
-/// if its own key has passed its window, or if other keys have reported since that key's record before.
+/// if its own key has passed its window.
 pub fn check_idle_keys(programs: u64) {
     for seed in seeds(programs) {
         let mut random = Random::scrambled(seed);
@@ -157,7 +169,7 @@ pub fn check_idle_keys(programs: u64) {
         let window_of = |(_, key, time, _): &Reading| (*key, time.div_euclid(size * 1000) * size * 1000);
         for window @ (key, start) in readings.iter().map(window_of) {
             let is_own = |reading: &&Reading| window_of(reading) == window;
-            let may_close = |reading: &Reading| reading.1 != key || reading.2 - tolerance * 1000 >= start + size * 1000;
+            let may_close = |reading: &Reading| reading.1 == key && reading.2 - tolerance * 1000 >= start + size * 1000;
             let of_key = readings.iter().skip_while(|reading| reading.1 != key);
             let in_time = of_key.take_while(|reading| !may_close(reading)).filter(is_own).count() as i64;
             let all = readings.iter().filter(is_own).count() as i64;

@@ -284,18 +284,18 @@ fn key_clocks_continue_after_history_and_gap() {
     let door = free_port();
     let now = SystemTime::now().duration_since(UNIX_EPOCH).expect("it is after 1970").as_secs();
     let reading = |age: u64, k: &str| format!("{}\n", json!({"ts": now - age, "k": k}));
-    let history = (120..600).rev().flat_map(|minutes| ["dead", "fine"].map(|k| reading(60 * minutes, k)));
+    let history = (7200..7300).rev().flat_map(|age| ["dead", "fine"].map(|k| reading(age, k)));
     directory.write("old.jsonl", history.collect::<String>());
     let program = format!(
         r#"connector old = file(path: "DIR/old.jsonl")
 connector door = http(port: {door})
 event E: ts: timestamp, k: str
-stream S = E .from(door, path: "/in", history: old) .watermark(per: k, idle: 5m) .partition_by(k)
-    .alarm(silent: 10m) .emit(k, alarm)"#
+stream S = E .from(door, path: "/in", history: old) .watermark(per: k, idle: 1s) .partition_by(k)
+    .alarm(silent: 3s) .where(k == "dead") .emit(k, alarm)"#
     );
     let mut process = directory.start(&program, "");
     process.wait_for_stderr("does not go back to the end of old", TIMEOUT);
-    send(door, "/in", &(0..12).rev().map(|minutes| reading(60 * minutes, "fine")).collect::<String>());
+    send(door, "/in", &reading(0, "fine"));
     assert_eq!(changes(&wait_for_data(&process, 1)), ["dead raised"]);
 }
 

@@ -73,7 +73,8 @@ fn alarms_follow_the_clock_of_their_key() {
         for (high, expected) in [(0..0, &[][..]), (10..20, &[]), (30..45, &both), (60..70, &both)] {
             let directory = lagging(|second| if high.contains(&second) { 9 } else { 1 });
             let process = directory.run(&program, "");
-            assert_eq!(changes(&data(&process)), expected, "{high:?}{settings}");
+            // A lag of a minute is disorder to a file, so its end takes `lag` to the time of `ok`.
+            assert_eq!(changes(&data(&process)), [expected, &["lag raised"]].concat(), "{high:?}{settings}");
         }
     }
 }
@@ -161,7 +162,7 @@ fn lag_of_hours_is_no_silence() {
     directory.write("new.jsonl", (1..10).map(round).collect::<String>());
     let process = directory.run(&program, "");
     assert_eq!(process.stdout(), "");
-    assert!(process.stderr().contains("which were muted: 2\n"), "{}", process.stderr());
+    assert!(process.stderr().contains("in 1620, out 0, late 0"), "{}", process.stderr());
 }
 
 #[test]

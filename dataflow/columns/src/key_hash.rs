@@ -85,11 +85,6 @@ pub fn bin(hash: u64) -> u8 {
     (hash >> 32) as u8
 }
 
-/// Returns a similar hash whose [`bin`] is 0.
-pub fn in_first_bin(hash: u64) -> u64 {
-    hash & !(0xff << 32)
-}
-
 /// Returns the peer that owns a bin.
 #[inline]
 pub fn peer(bin: u8, peers: usize) -> usize {

@@ -22,7 +22,7 @@ pub(crate) struct KeyStart {
     pub time: i64,
     /// The time of the key's last historical record.
     pub previous: i64,
-    /// The present of its source.
+    /// The wall-clock time at which it has probably been sent.
     pub present: i64,
 }
 
@@ -82,7 +82,7 @@ impl StreamHistory {
     }
 
     /// Returns whether the stream has read all its history. Other streams may still be reading theirs.
-    pub(super) fn is_read(self) -> bool {
+    pub fn is_read(self) -> bool {
         self.stage != HistoryStage::Before
     }
 

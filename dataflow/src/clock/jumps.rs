@@ -59,19 +59,17 @@ impl ClockJumps {
 fn describe(key: &str, jump: ClockJump) -> String {
     let time = |time: i64| to_text(&Value::Time(time));
     match jump {
-        ClockJump::Ahead { from, to } | ClockJump::Skip(crate::state::gaps::Gap { start: from, end: to }) => {
+        ClockJump::Step { from, to } if to > from => {
             format!("the clock of {key} has jumped ahead from {} to {}", time(from), time(to))
         }
-        ClockJump::Stopped { at } => {
-            format!("the clock of {key} has stopped at {}, so none of its windows or delays end", time(at))
-        }
-        ClockJump::Behind { from, to } => format!(
-            "{key} has sent a record of {}, but its clock is at {}; it is set back if such records continue for idle",
-            time(to),
-            time(from)
-        ),
-        ClockJump::Back { from, to, .. } => {
+        ClockJump::Step { from, to } => {
             format!("the clock of {key} was set back from {} to {}, and its windows start again", time(from), time(to))
+        }
+        ClockJump::Stopped { at } => {
+            format!("the clock of {key} has stopped at {}, so its records count by their arrival", time(at))
+        }
+        ClockJump::Doubtful { clock, stamp } => {
+            format!("{key} has sent a record of {}, but its clock is at {}", time(stamp), time(clock))
         }
     }
 }

@@ -3,7 +3,7 @@
 //! ```text
 //!                  ┌─► StreamClock: one watermark ─────────┐
 //!  chunk header ───┤                                       ├──► Progress ──► operator
-//!                  └─► KeyTimes: a watermark for each key ─┘
+//!                  └─► KeyClocks: a watermark for each key ┘
 //! ```
 //! Invariants: time depends only on the chunks and their order. An operator reads no header to learn it. A reader's
 //! watermark does not pass a result before that has arrived.
@@ -22,7 +22,6 @@ mod watermark;
 pub(crate) use context::ClockContext;
 pub use context::{ClockMode, InputMode};
 pub use jumps::ClockJumps;
-pub use keys::key_times;
 pub(crate) use producers::Producers;
 pub use progress::{EndOfHistory, LookupProgress, Progress, ProgressKey};
 pub(crate) use stream::{Outages, SavedClock, StreamClock, stream_watermark};

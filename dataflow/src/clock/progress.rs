@@ -26,6 +26,8 @@ pub struct Progress<'c> {
     /// The event time that corresponds to the wall clock. Set for an alarm in a live run.
     pub current: Option<i64>,
     pub gaps: &'c Gaps,
+    /// Set for a key with its own clock. Only the silences that end before this time have lasted long enough.
+    pub silence_until: Option<i64>,
     /// Deadlines up to this time are results of history.
     pub muted_until: i64,
     /// Set once the operator has all records of its history.
@@ -85,6 +87,7 @@ impl<'c> Progress<'c> {
         highest: NEVER,
         current: None,
         gaps: Gaps::NONE,
+        silence_until: None,
         muted_until: NEVER,
         history_end: None,
         lookups: None,

@@ -1,11 +1,13 @@
 //! The time of an operator that has one watermark.
 
 use super::history::StreamHistory;
+use super::keys::front::Front;
+use super::keys::side_inputs::side_inputs;
 use super::outage_log::OutageLog;
 use super::tolerance::Tolerance;
 use super::{ClockContext, LookupProgress, Progress, SavedWatermark, Watermark, WatermarkSpan};
-use crate::batch::Chunk;
 use crate::batch::outage::Loss;
+use crate::batch::{Chunk, Rows};
 use crate::state::gaps::{Gap, Gaps, RecordedGaps};
 use crate::state::time::{FOREVER, NEVER, RestoredClock};
 use rarog_plan::plan::{ClockTerm, NodeId, Op, Plan, RecordOrder, Window};
@@ -23,6 +25,8 @@ pub(crate) struct StreamClock {
     outage_log: OutageLog,
     /// The gaps of `outages` and `outage_log`, including the open ones.
     gaps: Gaps,
+    /// The latest [`Front`] of each side input.
+    fronts: Vec<i64>,
 }
 
 struct LookupClocks {
@@ -175,7 +179,17 @@ impl StreamClock {
             outages: Outages::default(),
             outage_log: OutageLog::default(),
             gaps: Gaps::default(),
+            fronts: vec![NEVER; side_inputs(context.plan, context.node, context.mode).len()],
         })
+    }
+
+    /// Takes the rows of the side inputs, which precede all others of their chunk.
+    pub fn follow_fronts(&mut self, chunk: &Chunk, ports: &[Option<Rows>]) {
+        for (port, front) in self.fronts.iter_mut().enumerate() {
+            let sent = ports.get(port).and_then(Option::as_ref).map(|rows| Front::of_rows(rows).time());
+            *front = sent.or(chunk.advanced_to()).unwrap_or(*front);
+        }
+        self.watermark.front = self.fronts.iter().copied().min().unwrap_or(FOREVER);
     }
 
     pub fn watermark(&self) -> i64 {

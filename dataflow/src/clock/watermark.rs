@@ -43,6 +43,8 @@ pub struct Watermark {
     /// See [`Plan::backlog_delay`].
     backlog_delay: Option<i64>,
     tolerance: Option<Tolerance>,
+    /// The time up to which the keys of producers with their own clocks have fired.
+    pub(super) front: i64,
 }
 
 /// The range of an operator's watermarks, in ns.
@@ -93,6 +95,7 @@ impl Watermark {
             source_map: None,
             backlog_delay: None,
             tolerance: None,
+            front: FOREVER,
         }
     }
 
@@ -307,6 +310,7 @@ impl Watermark {
             bound = idle_watermark.unwrap_or(NEVER);
         }
         let bound = self.producers.iter().filter_map(|terms| Watermark::while_idle(terms, chunk)).fold(bound, i64::min);
+        let bound = self.terms.iter().map(|term| sub(self.front, term.delay)).fold(bound, i64::min);
         let idle_clock = match chunk.idle.as_deref().and_then(|idle| idle.get(own as usize)) {
             Some(IdleClock::RunsOn(time) | IdleClock::AtWallClock(time)) => *time,
             _ => NEVER,

@@ -61,8 +61,10 @@ pub struct OperatorContext {
     pub(crate) history: Cell<Option<StreamHistory>>,
     /// How often the clock of the current key has been set back.
     pub(crate) key_epoch: Cell<u32>,
-    /// While a key leaves its old time, the position that its results must not be after.
+    /// While a key fires what precedes a record, the position that its results must not be after.
     pub(crate) position_limit: Cell<Option<u64>>,
+    /// The rows of a new [`Front`](crate::clock::keys::front::Front), until they are sent.
+    pub(crate) front: Cell<Option<Rows>>,
     /// This peer's index, and the number of peers that share the keys.
     pub(crate) peer: (usize, usize),
     pub(crate) indexed_ports: Vec<IndexedPort>,
@@ -98,6 +100,7 @@ impl OperatorContext {
             history: Cell::new(None),
             key_epoch: Cell::new(0),
             position_limit: Cell::new(None),
+            front: Cell::new(None),
             peer: (0, 1),
             indexed_ports: Vec::new(),
             late,

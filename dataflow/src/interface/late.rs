@@ -13,6 +13,7 @@ use super::clock_mover::ClockMovers;
 use crate::batch::result_rank::ResultRank;
 use crate::batch::whole::Whole;
 use crate::batch::{Chunk, Rows, phase};
+use crate::clock::keys::side_inputs::reads_corrections;
 use crate::column::Column;
 use crate::decode::DeadRecord;
 use crate::encode::Encoder;
@@ -149,7 +150,7 @@ impl OperatorContext {
                 index,
                 position: None,
                 stream: Some(self.stream()),
-                detail: self.late_detail(chunk, index as usize, parts[part].1.time[row]),
+                detail: self.late_detail(chunk, &parts[part].1, row),
                 raw,
                 retry: None,
             });
@@ -157,12 +158,19 @@ impl OperatorContext {
     }
 
     /// Explains why a record was late, and suggests remedies.
-    fn late_detail(&self, chunk: &Chunk, index: usize, time: i64) -> String {
+    fn late_detail(&self, chunk: &Chunk, rows: &Rows, row: usize) -> String {
         let read = "late(…) of the stream receives the late records";
+        if rows.is_correction(row) && reads_corrections(self.plan(), self.node) {
+            return "it corrects a window that fired while its key was offline, and would count twice; \
+                    .watermark(idle: d) lets that window wait longer"
+                .into();
+        }
+        let index = (rows.pos[row] >> phase::BITS) as usize;
+        let time = rows.time[row];
         let Some(movers) = &self.late.movers else {
             return format!(
                 "everything it could affect has already fired for its key; .watermark(out_of_order: d) waits \
-                 longer, as does idle: d for idle keys; {read}"
+                 longer; {read}"
             );
         };
         let moved = match movers.borrow().of_late(chunk, index, time, self.plan()) {

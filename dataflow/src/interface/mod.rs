@@ -18,8 +18,17 @@ use crate::batch::{Chunk, Rows};
 use crate::clock::Progress;
 use crate::observe::gauge::StateFootprint;
 use crate::state::snapshot::{SnapshotError, SnapshotReader, SnapshotWriter};
-use crate::state::time::StepBack;
+use crate::state::time::ClockStep;
 use std::sync::Arc;
+
+/// Why the time without records of a key with its own clock is not all silence.
+#[derive(Clone, Copy)]
+pub enum Postponement {
+    /// An outage has begun at this time. The silences that have had none count from there.
+    From(i64),
+    /// Its timestamps have skipped this many ns.
+    By(i64),
+}
 
 /// A dataflow operator and its state.
 pub trait Operator {
@@ -77,16 +86,17 @@ pub trait Operator {
     /// Called after the last chunk.
     fn end(&self, _context: &OperatorContext) {}
 
-    /// Returns the next watermark, in ns, at which something fires or expires. It must be exact: the watermark of a
-    /// silent key advances to it, so a lower bound would make results depend on batches and restarts.
+    /// Returns the next watermark, in ns, at which something fires or expires, other than a silence.
     fn due(&mut self) -> Option<i128> {
         None
     }
 
-    /// Returns the last due time up to `limit` before which, and at which, nothing happens but the advance of time.
-    fn last_skipped(&self, _limit: i128) -> Option<i128> {
+    /// Returns the earliest time after which a key is raised as silent, once [`Progress::silence_until`] has passed it.
+    fn next_silence(&self) -> Option<i64> {
         None
     }
+
+    fn postpone_silence(&mut self, _postponement: Postponement) {}
 
     /// Resets the watermark of an operator that holds no state.
     fn rewind(&mut self, _watermark: i64) {}
@@ -94,14 +104,11 @@ pub trait Operator {
     /// Moves the watermark back, before keys with an earlier one are merged in. Nothing fires again for the existing keys.
     fn step_back(&mut self, _from: i64, _to: i64) {}
 
-    /// Prepares for a key's backlog, which is behind the watermark `from` that silence has led to. Returns false if such
-    /// records are late instead.
-    fn revisit(&mut self, _from: i64, _to: i64) -> bool {
-        false
-    }
+    /// Prepares for a key's backlog, which is behind the watermark `from` that its clock has led to.
+    fn revisit(&mut self, _from: i64, _to: i64) {}
 
     /// Moves the state of a key to its corrected clock. Returns false if it has to fire and start again instead.
-    fn correct_clock(&mut self, _step: StepBack) -> bool {
+    fn correct_clock(&mut self, _step: ClockStep) -> bool {
         false
     }
 }

@@ -1,7 +1,7 @@
 //! Converts the operator states of earlier releases while they are read. Operators know only [`STATE_VERSION`].
 //!
-//! Up to 0.5.0, each operator numbered its own versions from 1 to 3. Version 4 lacks the causes of held records, and up to
-//! version 5 a clock has no tolerance. The common part of a state is converted at once, and
+//! Up to 0.5.0, each operator numbered its own versions from 1 to 3. Version 4 lacks the causes of held records. Up to
+//! version 5 a clock has no tolerance, and up to version 6 per-key clocks have a fleet time. The common part of a state is converted at once, and
 //! its entries a bin or a batch at a time, so a state that exceeds the memory stays on disk. Each file has copies of the
 //! types that have changed; the data in `tests/stored` pins the others.
 //!
@@ -10,6 +10,7 @@
 
 mod alarm;
 mod join;
+mod key_clocks;
 mod per_key;
 mod remember;
 mod sequence;
@@ -30,6 +31,7 @@ use serde::de::DeserializeOwned;
 
 const WITHOUT_CAUSES: u32 = 4;
 const WITHOUT_TOLERANCE: u32 = 5;
+const WITH_FLEET_TIME: u32 = 6;
 
 /// Ends a common part that has [`Outages`] and their length at its end. Neither a varint nor a text has these bytes.
 const TRAILER_MARK: [u8; 12] = [0xff; 12];
@@ -69,12 +71,16 @@ pub(crate) fn read(
         return restore(from);
     }
     let has_key_clocks = context.plan().key_clock(context.node).is_some();
-    if let WITHOUT_CAUSES | WITHOUT_TOLERANCE = version {
+    if let WITHOUT_CAUSES..=WITH_FLEET_TIME = version {
         let mut common = from.common_bytes();
-        let clock = take_clock_without_tolerance(&mut common)?;
+        let clock = match version {
+            WITH_FLEET_TIME => snapshot::take(&mut common)?,
+            _ => take_clock_without_tolerance(&mut common)?,
+        };
         let migration = match version {
-            WITHOUT_TOLERANCE => StateMigration::of_common(common.to_vec()),
-            _ if has_key_clocks => per_key::without_causes(common, context),
+            WITHOUT_CAUSES if has_key_clocks => per_key::without_causes(context),
+            _ if has_key_clocks => key_clocks::migration(context, Ok),
+            WITHOUT_TOLERANCE | WITH_FLEET_TIME => StateMigration::of_common(common.to_vec()),
             _ => operator(version, common, context)?,
         };
         return restore_migrated(from, clock, migration, context, restore);
@@ -84,7 +90,7 @@ pub(crate) fn read(
     }
     let mut common = from.common_bytes();
     let (clock, migration) = if has_key_clocks {
-        (None, per_key::migration(version, common, context)?)
+        (None, per_key::migration(version, context)?)
     } else {
         (take_clock(&mut common, &context.node().op)?, operator(version, common, context)?)
     };
@@ -115,7 +121,7 @@ pub(crate) fn watermark(state: &OperatorState) -> Option<SavedWatermark> {
 pub(crate) fn clock(state: &OperatorState) -> Option<SavedClock> {
     let mut common = &state.common[..];
     match state.version {
-        STATE_VERSION => snapshot::take(&mut common).ok()?,
+        WITH_FLEET_TIME | STATE_VERSION => snapshot::take(&mut common).ok()?,
         WITHOUT_CAUSES | WITHOUT_TOLERANCE => take_clock_without_tolerance(&mut common).ok()?,
         _ => None,
     }

@@ -1,19 +1,13 @@
-//! Operators with a clock for each key. The upper half of the version is one of seven layouts, and the lower half is the
+//! Operators with a clock for each key. Up to 0.5.0, the upper half of the version is one of seven layouts, and the lower half is the
 //! version of the keys' operators.
 
-use super::{StateMigration, bytes, is_known, operator, unknown, whole};
+use super::{StateMigration, bytes, is_known, key_clocks, operator, unknown};
 use crate::clock::SavedWatermark;
 use crate::clock::history::KeyStart;
-use crate::clock::keys::dating::Dating;
-use crate::clock::keys::key_clock::{KeyClock, KeyPosition, Standing};
-use crate::clock::keys::present::Present;
-use crate::clock::keys::saved::{SavedFleet, SavedKeyClock, SavedKeyTimes};
 use crate::interface::OperatorContext;
-use crate::operators::watermark::per_key::KeyPast;
-use crate::operators::watermark::per_key::saved::{ClockStorage, PerKeyEntry, SavedKeyOperator};
+use crate::state::gaps::RecordedGaps;
 use crate::state::snapshot::{self, SnapshotError, StateParts, convert_entries};
 use crate::state::spill::KeyFacts;
-use crate::state::time::NEVER;
 use serde::Deserialize;
 
 const LAYOUT_SHIFT: u32 = 16;
@@ -28,66 +22,64 @@ const INCREMENTAL_WITH_PASTS: u32 = 5;
 const FULL: u32 = 6;
 const INCREMENTAL: u32 = 7;
 
+/// The hash of a key, its watermark, and the state of its operator.
+type KeyOperatorOfV6 = (u64, i64, Option<StateParts>);
+/// Its start, its epoch and its gaps.
+pub type KeyPastOfV6 = (Option<KeyStart>, u32, RecordedGaps);
+/// The clock, source and hash of a key, its position, its two offsets, its dating and its change of offset.
+type KeyClockOfV6 = (u32, u32, u64, ([i64; 3], u32), [i64; 2], u32, Option<OffsetChangeOfV6>);
+
 #[derive(Deserialize)]
-enum KeyEntryOf050 {
-    Operator(SavedKeyOperator),
-    /// Source and hash of the key.
-    ClockOf040(u32, u64, KeyClockOf040),
-    StartedOperator(SavedKeyOperator, KeyStart),
-    Clock(SavedKeyClock),
-    OperatorWithPast(SavedKeyOperator, KeyPast),
-    Spilled(u64, i64, KeyFacts, Option<KeyPast>),
+#[expect(dead_code, reason = "it is only skipped")]
+pub enum OffsetChangeOfV6 {
+    Leap([i64; 3], u8, u32),
+    Lag([i64; 4], u8, [i64; 2]),
+    Back([i64; 4], u8, [i64; 2]),
+}
+
+#[derive(Deserialize)]
+pub enum PerKeyEntryOfV6 {
+    Operator(KeyOperatorOfV6, Option<KeyPastOfV6>),
+    Clock(#[expect(dead_code, reason = "it is only skipped")] KeyClockOfV6),
+    Spilled(u64, i64, KeyFacts, Option<KeyPastOfV6>),
     State(u64, StateParts),
 }
 
 #[derive(Deserialize)]
-struct KeyClockOf040 {
-    time: i64,
-    silent_since: i64,
-    offset: i64,
-    is_heard: bool,
+enum KeyEntryOf050 {
+    Operator(KeyOperatorOfV6),
+    /// Its source, its hash, three times, and whether it was heard.
+    ClockOf040(u32, u64, [i64; 3], #[expect(dead_code, reason = "it is only skipped")] bool),
+    StartedOperator(KeyOperatorOfV6, KeyStart),
+    Clock(KeyClockOfV6),
+    OperatorWithPast(KeyOperatorOfV6, KeyPastOfV6),
+    Spilled(u64, i64, KeyFacts, Option<KeyPastOfV6>),
+    State(u64, StateParts),
 }
 
-#[derive(Deserialize)]
-struct FleetOf040 {
-    present: i64,
-    idle_elapsed: i64,
-    source_clock: i64,
-    keys: Vec<(u64, KeyClockOf040)>,
-}
-
-pub fn migration<'c>(
-    version: u32,
-    common: &[u8],
-    context: &'c OperatorContext,
-) -> Result<StateMigration<'c>, SnapshotError> {
-    let layout = version >> LAYOUT_SHIFT;
+pub fn migration(version: u32, context: &OperatorContext) -> Result<StateMigration<'_>, SnapshotError> {
     let keys = KeyConverter { version: version % (1 << LAYOUT_SHIFT), context };
-    let storage = match layout {
+    Ok(match version >> LAYOUT_SHIFT {
         _ if !is_known(keys.version, &context.node().op) => return Err(unknown(version)),
-        FULL_OF_0_4_0 | FULL_WITH_STARTS_OF_0_4_0 | FULL_WITH_PASTS | FULL => ClockStorage::Common,
-        INCREMENTAL_OF_0_4_0 | INCREMENTAL_WITH_PASTS | INCREMENTAL => ClockStorage::Entries,
-        _ => return Err(unknown(version)),
-    };
-    let times = if layout >= FULL_WITH_PASTS { whole(common)? } else { times_of_0_4_0(whole(common)?) };
-    let common = bytes(&(storage, times));
-    Ok(match layout {
-        FULL_OF_0_4_0 => StateMigration::new(common, move |saved| keys.operator(saved, None)),
+        FULL_OF_0_4_0 => key_clocks::migration(context, move |saved| keys.operator(saved, None)),
         FULL_WITH_STARTS_OF_0_4_0 => {
-            StateMigration::new(common, move |(saved, start): (_, Option<_>)| keys.operator(saved, start.map(past)))
+            key_clocks::migration(context, move |(saved, start): (_, Option<_>)| keys.operator(saved, start.map(past)))
         }
-        FULL_WITH_PASTS => StateMigration::new(common, move |(saved, past)| keys.operator(saved, past)),
-        _ => StateMigration::new(common, move |entry| keys.entry(entry)),
+        FULL_WITH_PASTS => key_clocks::migration(context, move |(saved, past)| keys.operator(saved, past)),
+        INCREMENTAL_OF_0_4_0 | INCREMENTAL_WITH_PASTS | FULL | INCREMENTAL => {
+            key_clocks::migration(context, move |entry| keys.entry(entry))
+        }
+        _ => return Err(unknown(version)),
     })
 }
 
-/// Version 4 has today's layout, around the operators of that version.
-pub fn without_causes<'c>(common: &[u8], context: &'c OperatorContext) -> StateMigration<'c> {
+/// Version 4 has the layout of version 6, around the operators of that version.
+pub fn without_causes(context: &OperatorContext) -> StateMigration<'_> {
     let keys = KeyConverter { version: super::WITHOUT_CAUSES, context };
-    StateMigration::new(common.to_vec(), move |entry: PerKeyEntry<KeyPast>| match entry {
-        PerKeyEntry::Operator(saved, past) => keys.operator(saved, past),
-        PerKeyEntry::State(hash, parts) => Ok(PerKeyEntry::State(hash, keys.parts(parts)?)),
-        PerKeyEntry::Clock(_) | PerKeyEntry::Spilled(..) => Ok(entry),
+    key_clocks::migration(context, move |entry| match entry {
+        PerKeyEntryOfV6::Operator(saved, past) => keys.operator(saved, past),
+        PerKeyEntryOfV6::State(hash, parts) => Ok(PerKeyEntryOfV6::State(hash, keys.parts(parts)?)),
+        PerKeyEntryOfV6::Clock(_) | PerKeyEntryOfV6::Spilled(..) => Ok(entry),
     })
 }
 
@@ -98,26 +90,26 @@ struct KeyConverter<'c> {
 }
 
 impl KeyConverter<'_> {
-    fn entry(&self, entry: KeyEntryOf050) -> Result<PerKeyEntry<KeyPast>, SnapshotError> {
+    fn entry(&self, entry: KeyEntryOf050) -> Result<PerKeyEntryOfV6, SnapshotError> {
         match entry {
             KeyEntryOf050::Operator(saved) => self.operator(saved, None),
             KeyEntryOf050::StartedOperator(saved, start) => self.operator(saved, Some(past(start))),
             KeyEntryOf050::OperatorWithPast(saved, past) => self.operator(saved, Some(past)),
-            KeyEntryOf050::ClockOf040(source, key, clock) => {
-                Ok(PerKeyEntry::Clock(SavedKeyClock { clock: 0, source, key, state: key_clock(clock) }))
+            KeyEntryOf050::ClockOf040(source, key, times, _) => {
+                Ok(PerKeyEntryOfV6::Clock((0, source, key, (times, 0), [0; 2], 0, None)))
             }
-            KeyEntryOf050::Clock(clock) => Ok(PerKeyEntry::Clock(clock)),
+            KeyEntryOf050::Clock(clock) => Ok(PerKeyEntryOfV6::Clock(clock)),
             KeyEntryOf050::Spilled(hash, watermark, facts, past) => {
-                Ok(PerKeyEntry::Spilled(hash, watermark, facts, past))
+                Ok(PerKeyEntryOfV6::Spilled(hash, watermark, facts, past))
             }
-            KeyEntryOf050::State(hash, parts) => Ok(PerKeyEntry::State(hash, self.parts(parts)?)),
+            KeyEntryOf050::State(hash, parts) => Ok(PerKeyEntryOfV6::State(hash, self.parts(parts)?)),
         }
     }
 
-    fn operator(&self, saved: SavedKeyOperator, past: Option<KeyPast>) -> Result<PerKeyEntry<KeyPast>, SnapshotError> {
+    fn operator(&self, saved: KeyOperatorOfV6, past: Option<KeyPastOfV6>) -> Result<PerKeyEntryOfV6, SnapshotError> {
         let (hash, watermark, parts) = saved;
         let parts = parts.map(|parts| self.parts(parts)).transpose()?;
-        Ok(PerKeyEntry::Operator((hash, watermark, parts), past))
+        Ok(PerKeyEntryOfV6::Operator((hash, watermark, parts), past))
     }
 
     /// Converts the state of one key's operator. Its common part comes first, and begins with the key's watermark.
@@ -136,25 +128,6 @@ impl KeyConverter<'_> {
     }
 }
 
-fn past(start: KeyStart) -> KeyPast {
-    KeyPast { start: Some(start), ..KeyPast::default() }
-}
-
-fn key_clock(clock: KeyClockOf040) -> KeyClock {
-    let KeyClockOf040 { time, silent_since, offset, is_heard } = clock;
-    let standing = if is_heard { Standing::Heard } else { Standing::Unheard };
-    let position = KeyPosition { time, silent_since, arrived: NEVER, standing };
-    KeyClock { position, offset, least_offset: offset, dating: Dating::Final, change: None }
-}
-
-fn times_of_0_4_0(sources: Vec<FleetOf040>) -> SavedKeyTimes {
-    let fleet = |FleetOf040 { present, idle_elapsed, source_clock, keys }| SavedFleet {
-        present: if present < NEVER / 2 {
-            Present::default()
-        } else {
-            Present::resumed(present.saturating_add(idle_elapsed), idle_elapsed, source_clock)
-        },
-        keys: keys.into_iter().map(|(key, clock)| (key, key_clock(clock))).collect(),
-    };
-    SavedKeyTimes { fleets: vec![sources.into_iter().map(fleet).collect()], connected_since: None }
+fn past(start: KeyStart) -> KeyPastOfV6 {
+    (Some(start), 0, RecordedGaps::default())
 }

@@ -212,7 +212,7 @@ impl Gauges {
         gauge.is_measured.fetch_or(now.state_bytes.is_some(), Relaxed);
     }
 
-    /// Returns the watermark that a node was last told. With per-key clocks, it is that of a key on the fleet's time.
+    /// Returns the watermark that a node was last told. With per-key clocks, it is that of a key with a correct clock.
     pub fn watermark(&self, node: NodeId) -> Option<i64> {
         *self.nodes.get(node as usize)?.watermark.lock()
     }

@@ -5,6 +5,7 @@ use super::keyed::spilling::Spilling;
 use super::watermark::per_key::PerKey;
 use crate::batch::{Chunk, Rows};
 use crate::clock::history::StreamHistory;
+use crate::clock::keys::side_inputs::reads_corrections;
 use crate::clock::{Progress, StreamClock, WatermarkSpan};
 use crate::interface::{Operator, OperatorContext};
 use crate::state::snapshot::{SnapshotError, SnapshotReader, SnapshotWriter};
@@ -18,6 +19,8 @@ pub(crate) struct ClockedOperator<O: ?Sized = dyn Operator + Send> {
     pub operator: Box<O>,
     /// `None` if it does not depend on time, or has a clock for each key.
     clock: Option<Box<StreamClock>>,
+    /// Whether it would count a corrected window twice.
+    refuses_corrections: bool,
 }
 
 fn has_deadlines(op: &Op) -> bool {
@@ -27,11 +30,19 @@ fn has_deadlines(op: &Op) -> bool {
     }
 }
 
+fn without_corrections(port: usize, rows: Rows, context: &OperatorContext) -> Option<Rows> {
+    let (late, kept): (Vec<u32>, Vec<u32>) = (0..rows.len() as u32).partition(|row| rows.is_correction(*row as usize));
+    for row in late {
+        context.late(port, &rows, row as usize);
+    }
+    rows.select(&kept)
+}
+
 impl ClockedOperator {
     /// Builds the operator of a node, with one instance per key if it uses per-key clocks.
     pub fn build(context: &OperatorContext) -> Result<ClockedOperator, String> {
         let operator: Box<dyn Operator + Send> = match context.plan().key_clock(context.node) {
-            Some((_, keys)) => Box::new(PerKey::new(keys, context)?),
+            Some((clock, keys)) => Box::new(PerKey::new(clock, keys, context)?),
             None if has_deadlines(&context.node().op) && context.plan().can_spill(context.node()) => {
                 Box::new(Spilling::new(build_keyed(context)?))
             }
@@ -42,15 +53,21 @@ impl ClockedOperator {
 
     /// Forgets that it can move to another thread.
     pub fn into_local(self) -> ClockedOperator<dyn Operator> {
-        ClockedOperator { operator: self.operator, clock: self.clock }
+        ClockedOperator { operator: self.operator, clock: self.clock, refuses_corrections: self.refuses_corrections }
     }
 }
 
 impl<O: Operator + ?Sized> ClockedOperator<O> {
     pub fn new(operator: Box<O>, context: &OperatorContext) -> ClockedOperator<O> {
-        ClockedOperator { operator, clock: StreamClock::new(&context.for_clock()).map(Box::new) }
+        let accumulates = matches!(
+            context.node().op,
+            Op::Window { .. } | Op::AggregateRunning { .. } | Op::Remember(_) | Op::Sequence(_) | Op::Join(_)
+        );
+        let refuses_corrections = accumulates && reads_corrections(context.plan(), context.node);
+        ClockedOperator { operator, clock: StreamClock::new(&context.for_clock()).map(Box::new), refuses_corrections }
     }
 
+    /// `ports` can end with the rows of side inputs.
     pub fn apply(
         &mut self,
         chunk: &Arc<Chunk>,
@@ -60,14 +77,20 @@ impl<O: Operator + ?Sized> ClockedOperator<O> {
         let plan = context.plan();
         let history = chunk.history.as_ref().map(|history| StreamHistory::of_node(history, plan, context.node));
         context.history.set(history);
-        if let Some(history) = history {
-            for port in &mut ports {
+        let inputs = context.node().inputs.len().max(1).min(ports.len());
+        for (index, port) in ports[..inputs].iter_mut().enumerate() {
+            if let Some(history) = history {
                 *port = port.take().and_then(|rows| history.prepare_input(&context.node().op, rows));
+            }
+            if self.refuses_corrections {
+                *port = port.take().and_then(|rows| without_corrections(index, rows, context));
             }
         }
         let Some(clock) = &mut self.clock else {
             return self.operator.apply(chunk, &Progress::TIMELESS, ports, context);
         };
+        clock.follow_fronts(chunk, &ports[inputs..]);
+        ports.truncate(inputs);
         let rows = self.operator.apply(chunk, &clock.over(chunk, &context.for_clock()), ports, context);
         if !context.is_paused() {
             clock.pass(chunk, &context.for_clock());

@@ -66,8 +66,9 @@ impl OperatorChain {
     /// Applies the next batch. [`OperatorChain::resume`] must have nothing left.
     pub fn turn(&mut self, ChainInput { rows, partials }: ChainInput) -> Batch {
         // Table changes do not count as input rows of a lookup.
-        let counted = if matches!(self.context().node().op, Op::Lookup(_)) { 1 } else { rows.ports.len() };
-        let taken = partials.as_ref().map_or_else(|| rows.ports[..counted].iter().map(count).sum(), |of| of.records);
+        let node = self.context().node();
+        let counted = if matches!(node.op, Op::Lookup(_)) { 1 } else { node.inputs.len() };
+        let taken = partials.as_ref().map_or_else(|| rows.ports.iter().take(counted).map(count).sum(), |of| of.records);
         self.context().partials.set(partials);
         let mut stopwatch = Stopwatch::start(&rows.chunk);
         let batch = self.step(0, taken, &mut stopwatch, |runner| runner.turn(rows));

@@ -248,7 +248,7 @@ pub(super) fn broadcast_chunks<'scope>(
                         .map_err(|error| shared.fail(error.to_string()))
                         .ok(),
                 });
-                to.session(&time).give_iterator(chunks.map(|chunk| Batch { chunk, rows: None, late: None }));
+                to.session(&time).give_iterator(chunks.map(|chunk| Batch::new(chunk, None)));
             });
         }
     })

@@ -26,6 +26,7 @@ mod render;
 mod rules;
 mod run;
 mod runner;
+mod side_edges;
 mod sliced_chunk;
 pub mod source;
 mod start;

@@ -10,10 +10,12 @@ use super::prepared::restore;
 use super::readers::Readers;
 use super::rules::RuleSet;
 use super::runner::OperatorRunner;
+use super::side_edges::{fronts, to_all_peers, to_owners};
 use super::source::{self, SourceBatch};
 use super::thread::PipelineJob;
 use super::tick::Tick;
 use crate::batch::Batch;
+use crate::clock::keys::side_inputs::SideInput;
 use crate::interface::filter_index::{IndexedPort, SharedIndex};
 use crate::interface::{Operator, OperatorContext};
 use crate::observe::gauge::Lap;
@@ -61,7 +63,7 @@ pub(super) fn render<'scope>(
 ) -> Result<(), String> {
     let source = source::render(scope, shared.clone(), job.intake.clone());
     let chunks = (shared.layout.processes > 1).then(|| broadcast_chunks(source.clone(), shared));
-    let readers = Readers::of(&shared.plan);
+    let readers = Readers::of(&shared.plan, job.clock_mode);
     let rendered = vec![None; shared.plan.nodes.len()];
     let mut graph = GraphBuilder { scope, shared, job, readers, source, chunks, rendered, indexes: HashMap::new() };
     let mut collected = CollectorInputs::new(shared.clone());
@@ -88,7 +90,7 @@ impl<'scope> GraphBuilder<'scope, '_> {
     /// Returns the stream of one plan input, or with `None` the chunks without rows.
     fn input(&self, input: Option<usize>) -> RenderedNode<'scope> {
         let edge = flat_map(self.source.clone(), "input", move |SourceBatch { chunk, inputs }, give| {
-            give(Batch { chunk, rows: input.and_then(|input| inputs[input].clone()), late: None });
+            give(Batch::new(chunk, input.and_then(|input| inputs[input].clone())));
         });
         (edge, Spread::Local)
     }
@@ -103,7 +105,7 @@ impl<'scope> GraphBuilder<'scope, '_> {
                 tracer.output(&shared.plan, TracePoint { chunk: chunk.seq, node: id }, &mut late);
             }
             shared.env.gauges.passed(id, &chunk, count(&late), late.as_ref(), Lap::default());
-            give(Batch { chunk, rows: late, late: None });
+            give(Batch::new(chunk, late));
         });
         Ok((edge, spread))
     }
@@ -199,11 +201,15 @@ impl<'scope> GraphBuilder<'scope, '_> {
                 chain.add_indexed_port(IndexedPort::new(index, port, condition));
             }
         }
-        if let ([(edge, _)], false) = (inputs.as_slice(), waits || is_exchanged) {
+        let side = self.side_inputs(id, routing)?;
+        if let ([(edge, _)], false) = (inputs.as_slice(), waits || is_exchanged || !side.is_empty()) {
             return Ok((ids, (direct(edge.clone(), chain), spread)));
         }
+        let (side, side_spreads): (Vec<_>, Vec<_>) = side.into_iter().unzip();
+        let spreads = [spreads, side_spreads].concat();
         let mut expected = spreads.iter().map(|spread| if is_exchanged { spread.senders(layout) } else { 1 }).sum();
         let mut envelopes = self.addressed(inputs, routing, chain.context());
+        envelopes.extend(side);
         if is_exchanged && let Some(chunks) = self.chunks.clone() {
             let runs_here = routing.runs_at(peer, layout);
             let chunks = flat_map(chunks, "own chunks", move |batch, give| {
@@ -222,6 +228,27 @@ impl<'scope> GraphBuilder<'scope, '_> {
             aligned(envelopes, Pipeline, align, chain)
         };
         Ok((ids, (edge, spread)))
+    }
+
+    /// Routes the side inputs of a node, and returns each with the distribution of its senders.
+    fn side_inputs(&self, id: NodeId, routing: InputRouting) -> Result<Vec<(EnvelopeStream<'scope>, Spread)>, String> {
+        let shared = self.shared;
+        let routed = |(port, input): (u32, &SideInput)| match *input {
+            SideInput::Ticks(key) => {
+                let (edge, spread) = self.input(Some(key.input as usize));
+                Ok((to_owners(edge, key.column, port, shared), spread))
+            }
+            SideInput::AllTicks(key) => {
+                let (edge, spread) = self.input(Some(key.input as usize));
+                Ok((to_all_peers(edge, Some(key.column), port, routing, shared), spread))
+            }
+            SideInput::Front(of) => {
+                let (edge, spread) = self.rendered[of as usize].clone().ok_or("a front of the plan has no operator")?;
+                Ok((to_all_peers(fronts(edge), None, port, routing, shared), spread))
+            }
+        };
+        let first = shared.plan.nodes[id as usize].inputs.len() as u32;
+        (first..).zip(&self.readers.side_inputs[id as usize]).map(routed).collect()
     }
 
     /// Builds one operator for the rules that read a node, if there are many, and returns their nodes.

@@ -51,7 +51,7 @@ impl RuleSet {
             filter.shared.env.gauges.excluded(filter.node, rows.len() as u64 - count(&passed));
             for chain in chains {
                 let Some(taken) = passed else { break };
-                passed = chain.turn(Batch { chunk: chunk.clone(), rows: Some(taken), late: None }.into()).rows;
+                passed = chain.turn(Batch::new(chunk.clone(), Some(taken)).into()).rows;
                 let sink =
                     chain.nodes().last().filter(|node| chain.context().plan().nodes[*node as usize].op.is_sink());
                 outputs.extend(sink.and_then(|node| Some(OutputRows { node, rows: passed.clone()? })));

@@ -133,7 +133,7 @@ impl OperatorRunner {
             }
         }
         running.open = None;
-        Batch { chunk, rows: None, late: None }
+        Batch::new(chunk, None)
     }
 
     /// Called after the last chunk.
@@ -176,15 +176,16 @@ impl RunningOperator {
         if self.open.is_some() || input.chunk.slice.is_some() {
             input = self.open(context).input.regroup(input)?;
             if input.chunk.cut() == Some(Cut::START) {
-                return Ok(Batch { chunk: input.chunk, rows: None, late: None });
+                return Ok(Batch::new(input.chunk, None));
             }
         }
         let RunnerInput { chunk, mut ports, places } = input;
+        let inputs = context.node().inputs.len().min(ports.len());
         if let Some(split_keys) = &mut self.split_keys {
-            split_keys.check(&chunk, &ports, context);
+            split_keys.check(&chunk, &ports[..inputs], context);
         }
         if let Some(numbering) = &mut self.numbering {
-            numbering.number(&mut ports, places);
+            numbering.number(&mut ports[..inputs], places);
         }
         self.apply(chunk, ports, context)
     }
@@ -197,7 +198,7 @@ impl RunningOperator {
     ) -> Result<Batch, SpillError> {
         // A sequence does this itself, for the rows that pass its filters.
         if matches!(context.node().op, Op::Window { .. } | Op::Join(_) | Op::Lookup(_) | Op::Process { .. }) {
-            for rows in ports.iter().flatten() {
+            for rows in ports.iter().take(context.node().inputs.len()).flatten() {
                 context.output.fit(rows);
             }
         }
@@ -213,7 +214,7 @@ impl RunningOperator {
             let is_small = rows.as_ref().map_or(0, Rows::len) / MAX_SLICES_PER_BATCH
                 <= context.shared.slices.rows.max(output.rows());
             if is_small && self.open.is_none() && output.queue.borrow().is_empty() {
-                return Ok(Batch { chunk, rows, late });
+                return Ok(Batch { chunk, rows, late, front: context.front.take() });
             }
         }
         let open = self.open(context);
@@ -241,7 +242,7 @@ impl RunningOperator {
         if cut.is_none() {
             self.open = None;
         }
-        Ok(Batch { chunk: chunk.with_cut(cut), rows: merged(rows), late: merged(late) })
+        Ok(Batch { chunk: chunk.with_cut(cut), rows: merged(rows), late: merged(late), front: context.front.take() })
     }
 
     /// Takes the snapshot that a chunk asks for, or measures the state.
@@ -268,7 +269,7 @@ impl RunningOperator {
                 SnapshotWriter::default()
             }
             Barrier::Changes | Barrier::AllChanges => {
-                let changes = SnapshotWriter::of_changes(chunk.seq).at_peer(context.peer);
+                let changes = SnapshotWriter::of_changes(chunk.seq);
                 if chunk.barrier == Barrier::AllChanges { changes.complete() } else { changes }
             }
         };

@@ -6,7 +6,6 @@
 use super::tick::{DATA, OPEN, Tick};
 use super::unread::explain_unread;
 use crate::batch::{Chunk, Rows};
-use crate::clock::key_times;
 use crate::decode::DecodedChunk;
 use crate::run::{RunEnvironment, RunState};
 use std::sync::Arc;
@@ -76,8 +75,7 @@ fn decoded_into(shared: &RunState, decode: impl FnOnce() -> DecodedChunk) -> Sou
     for dead in decoded.dead {
         shared.host.dead(dead);
     }
-    let key_times = key_times(&shared.plan, &decoded.inputs);
-    let chunk = Arc::new(Chunk { key_times, ..decoded.chunk });
+    let chunk = Arc::new(decoded.chunk);
     let inputs = Arc::new(decoded.inputs);
     let RunEnvironment { tracer, retention, gauges, .. } = &*shared.env;
     if let Some(tracer) = tracer {

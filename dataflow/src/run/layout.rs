@@ -68,8 +68,7 @@ impl PeerLayout {
             let is_own = |bin: u8| match take {
                 // Old records may belong to other bins by now.
                 InputRouting::Keyed if compares_records => true,
-                // Every peer keeps the clocks of all keys.
-                InputRouting::Keyed => plan.key_clock(*node).is_some() || self.is_local(peer(bin, self.peers())),
+                InputRouting::Keyed => self.is_local(peer(bin, self.peers())),
                 InputRouting::PerProcess => peer(bin, self.processes) == self.process,
                 InputRouting::Broadcast => true,
                 InputRouting::InPlace | InputRouting::Single => self.process == 0,

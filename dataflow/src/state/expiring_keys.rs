@@ -9,7 +9,7 @@ use crate::state::gaps::Gaps;
 use crate::state::heap_size::HeapSize;
 use crate::state::key::KeySet;
 use crate::state::snapshot::SnapshotWriter;
-use crate::state::time::{FOREVER, StepBack};
+use crate::state::time::{ClockStep, FOREVER};
 use rarog_columns::cpu::prefetch_all;
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
@@ -121,7 +121,7 @@ impl<T: Default> ExpiringKeys<T> {
     }
 
     /// Moves all keys to a corrected clock, and returns their values.
-    pub fn correct_clock(&mut self, step: StepBack) -> impl Iterator<Item = &mut T> {
+    pub fn correct_clock(&mut self, step: ClockStep) -> impl Iterator<Item = &mut T> {
         self.ends.clear();
         for slot in self.table.used() {
             let active = step.corrected(self.entries[slot].0);

@@ -75,6 +75,12 @@ impl Gaps {
         self.outages.after_all(self.last_start(start, length), length)
     }
 
+    /// Like [`Gaps::deadline`], for a period that has no outages because it is measured in listening.
+    #[inline]
+    pub fn listened_deadline(&self, start: i64, length: i64) -> Option<i64> {
+        self.last_start(start, length).checked_add(length)
+    }
+
     #[inline]
     fn last_start(&self, mut start: i64, length: i64) -> i64 {
         for gap in &self.gaps {
@@ -144,10 +150,6 @@ pub(crate) struct RecordedGaps {
 heap_size!(RecordedGaps { closed });
 
 impl RecordedGaps {
-    pub fn is_open(&self) -> bool {
-        self.open.is_some()
-    }
-
     /// Adds a gap, or ends the open one. For `horizon`, see [`Gaps::add`].
     pub fn note(&mut self, start: i64, end: i64, horizon: i64) {
         let start = self.open.take().unwrap_or(start);

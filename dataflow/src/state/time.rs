@@ -8,18 +8,13 @@ pub const NEVER: i64 = i64::MIN;
 /// The watermark at the end of input.
 pub const FOREVER: i64 = i64::MAX;
 
-/// How the times of a key's state move when its clock has been set back.
+/// By how many ns the clock of a key has been set forward.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct StepBack {
-    /// Times up to this one were right.
-    pub kept: i64,
-    /// By how many ns the later ones were ahead.
-    pub error: i64,
-}
+pub struct ClockStep(pub i64);
 
-impl StepBack {
+impl ClockStep {
     pub fn corrected(self, time: i64) -> i64 {
-        if time <= self.kept || time == FOREVER { time } else { time.saturating_sub(self.error).max(self.kept) }
+        if time == NEVER || time == FOREVER { time } else { time.saturating_add(self.0) }
     }
 }
 

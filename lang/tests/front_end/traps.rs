@@ -262,10 +262,7 @@ fn parameters_without_effect() {
         &traps,
         &["S .alarm(when: x > 8.0, clear: x <= 8.0)", "S .alarm(when: v > 1, clear: w > 1)"],
     );
-    let traps = [
-        ("S .window(1h) .aggregate(m: max(v)) .alarm(silent: 10m)", "silent: 2h"),
-        ("S .watermark(per: k, idle: 1h) .partition_by(k) .alarm(silent: 10m)", "idle: 10m"),
-    ];
+    let traps = [("S .window(1h) .aggregate(m: max(v)) .alarm(silent: 10m)", "silent: 2h")];
     assert_streams("W0523", &traps, &["S .window(1m) .aggregate(m: max(v)) .alarm(silent: 10m)"]);
 }
 

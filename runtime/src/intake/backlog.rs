@@ -90,6 +90,7 @@ impl LiveIntake {
                 OpenSource::Text(text) if text.follows_files() => {
                     clocks.defer_downtime(text.source(), self.parts.clock.now());
                 }
+                OpenSource::Text(text) if text.is_file() => clocks.mark_file(text.source()),
                 OpenSource::Text(_) | OpenSource::Polled(_) => clocks.ignore_downtime(&inlet.sources()),
             }
         }

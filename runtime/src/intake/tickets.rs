@@ -144,6 +144,7 @@ impl LiveIntake {
         if !is_full {
             self.request_input(state, now);
         }
+        self.clocks.lock().note_listening(now);
         self.request_time(state, now);
         self.send_status(state);
         self.linger(state, now)
@@ -302,6 +303,7 @@ impl LiveIntake {
             loading,
             backlog_ends: time.backlog_ends.map(Arc::new),
             outages: (!time.outages.is_empty()).then(|| Arc::new(time.outages)),
+            listening: time.listening.map(Arc::new),
             follows: time.follows.map(Arc::new),
             sender: ChunkSender { process, unit: state.position.ranking.lowest_rank(), ..Default::default() },
             ..Chunk::default()

@@ -1,6 +1,7 @@
 //! What an intake states about a source. It holds facts only; [`SourceTimes`](super::SourceTimes) draws the conclusions.
 
 use super::UnitState;
+use rarog_dataflow::batch::Listened;
 use rarog_dataflow::batch::outage::Outage;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
@@ -18,6 +19,8 @@ pub struct SourceReport {
     pub backlog_end: Option<i64>,
     /// The latest one.
     pub outage: Option<Outage>,
+    /// Set if the plan has per-key clocks.
+    pub listened: Option<Listened>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -4,8 +4,8 @@
 //! shares that are neither idle nor ended. Records are forwarded immediately; only their clocks are held back.
 
 use super::{Activity, SourceReport, UnitState};
-use rarog_dataflow::batch::IdleClock;
 use rarog_dataflow::batch::outage::Outage;
+use rarog_dataflow::batch::{IdleClock, Listened};
 use rarog_dataflow::state::time::{FOREVER, NEVER};
 use serde::{Deserialize, Serialize};
 use std::collections::VecDeque;
@@ -246,6 +246,10 @@ impl SourceShares {
         let outages = self.reports().filter_map(|report| report.outage);
         let latest = outages.clone().max_by_key(|outage| outage.end)?;
         outages.filter(|outage| outage.senders_back.max(Some(outage.end)) >= Some(latest.start)).reduce(Outage::union)
+    }
+
+    pub fn listened(&self) -> Option<Listened> {
+        self.reports().filter_map(|report| report.listened).reduce(Listened::intersection)
     }
 
     pub fn backlog_end(&self) -> Option<i64> {

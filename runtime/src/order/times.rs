@@ -2,8 +2,8 @@
 
 use super::shares::{ClockRange, Holder, SourceShares};
 use super::{SourceGraph, SourceReport, UnitState};
-use rarog_dataflow::batch::IdleClock;
 use rarog_dataflow::batch::outage::Outage;
+use rarog_dataflow::batch::{IdleClock, Listened};
 use rarog_dataflow::state::time::NEVER;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -17,6 +17,7 @@ pub struct ChunkTime {
     pub follows: Option<Vec<i64>>,
     pub backlog_ends: Option<Vec<i64>>,
     pub outages: Vec<Outage>,
+    pub listening: Option<Vec<Listened>>,
     pub clocks: ClockRange,
     /// The highest watermark reached while its source was idle.
     pub overtaken: i64,
@@ -140,11 +141,15 @@ impl SourceTimes {
             follows,
             backlog_ends: None,
             outages: self.sources.iter().filter_map(SourceShares::outage).collect(),
+            listening: None,
             clocks: ClockRange::ANY,
             overtaken: self.sources.get(source as usize).map_or(NEVER, |shares| shares.overtaken),
         };
         if self.sources.iter().any(|shares| shares.backlog_end().is_some()) {
             time.backlog_ends = Some(self.sources.iter().map(|shares| shares.backlog_end().unwrap_or(NEVER)).collect());
+        }
+        if self.sources.iter().any(|shares| shares.listened().is_some()) {
+            time.listening = Some(self.sources.iter().map(|shares| shares.listened().unwrap_or_default()).collect());
         }
         time
     }

@@ -11,7 +11,7 @@ use crate::checkpoint::migrate::replicas::RecordedReplica;
 use crate::wiring::Wiring;
 use rarog_dataflow::batch::disorder::Straggler;
 use rarog_dataflow::batch::outage::{Loss, Outage};
-use rarog_dataflow::batch::{Chunk, ChunkSender, IdleClock};
+use rarog_dataflow::batch::{Chunk, ChunkSender, IdleClock, Listened};
 use rarog_dataflow::clock::history::ChunkHistory;
 use rarog_dataflow::decode::{DecodedChunk, RecordedBytes};
 use rarog_dataflow::observe::alarms::AlarmCommand;
@@ -178,6 +178,8 @@ pub struct ChunkHeader {
     pub backlog_ends: Option<Arc<Vec<i64>>>,
     #[serde(skip_serializing_if = "is_default")]
     pub outages: Option<Arc<Vec<Outage>>>,
+    #[serde(skip_serializing_if = "is_default")]
+    pub listening: Option<Arc<Vec<Listened>>>,
     /// Up to 0.5.0, the end of the latest declared gap of each source, or `i64::MIN`.
     #[serde(skip_serializing_if = "is_default")]
     pub connected_since: Option<Vec<i64>>,
@@ -247,6 +249,7 @@ impl ChunkHeader {
             has_waited: chunk.has_waited,
             backlog_ends: chunk.backlog_ends.clone(),
             outages: chunk.outages.clone(),
+            listening: chunk.listening.clone(),
             loading: chunk.loading,
             end: chunk.end,
             min_clock: of_records.first().copied().filter(|clock| *clock > original.first),
@@ -272,6 +275,7 @@ impl ChunkHeader {
             has_waited: self.has_waited,
             backlog_ends: self.backlog_ends.clone(),
             outages: self.outages.clone().or_else(|| self.connected_since.as_deref().map(declared_gaps)),
+            listening: self.listening.clone(),
             loading: self.loading,
             end: self.end,
             history: self.history.clone(),

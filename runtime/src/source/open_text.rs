@@ -218,7 +218,7 @@ impl OpenText {
     }
 
     /// Returns whether it reads files, as opposed to a pipe or a generator.
-    pub(super) fn is_file(&self) -> bool {
+    pub fn is_file(&self) -> bool {
         match &self.input {
             TextInput::Lines(_) => false,
             TextInput::Bytes { text, .. } => !text.is_live,

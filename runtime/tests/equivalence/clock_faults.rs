@@ -1,10 +1,10 @@
 //! What holds when one device has an outlier, a step or a backlog, whichever way its clock is judged.
 
 use crate::case::Case;
-use crate::case::fleet::{BUSY_TICKS, ClockFault, ClockFaultKind};
+use crate::case::fleet::{BUSY_TICKS, ClockFault, ClockFaultKind, MINUTE};
 use crate::check::{account_for_events, plan};
 use crate::outcome::{compare, device_results, field, of_key, shifted, time_of};
-use crate::properties::steady_keys_are_independent;
+use crate::properties::{keys_are_independent, steady_keys_are_independent};
 use crate::simulation::wall_at;
 use crate::{reference, simulation};
 
@@ -13,7 +13,8 @@ const MEMORY_TICKS: i64 = 7;
 
 pub fn check_replayed_and_live(case: &Case) -> Result<(), String> {
     let plan = plan(case);
-    check(case, &reference::run_fleet(case, &plan)?)?;
+    keys_are_independent(case)?;
+    check_from(case, &reference::run_each_alone(case, &plan)?, settled_in_file(case))?;
     if case.order_exception().is_some() {
         return Ok(());
     }
@@ -24,10 +25,41 @@ pub fn check_replayed_and_live(case: &Case) -> Result<(), String> {
 
 /// Checks the results of a run, if the case has a faulty clock.
 pub fn check(case: &Case, lines: &[String]) -> Result<(), String> {
+    if case.has_end() && case.clock_fault().is_some() {
+        // How much time passes at the end of a file depends on all its keys.
+        return compare("a file differs from its replay", &reference::run_fleet(case, &plan(case))?, lines);
+    }
+    check_from(case, lines, settled_live(case))
+}
+
+/// Returns the time from which the faulty clock counts in a file. One that was set back has to catch up.
+fn settled_in_file(case: &Case) -> i64 {
+    match case.clock_fault() {
+        Some(ClockFault { at, kind: ClockFaultKind::Step(by @ ..0), .. }) => at - by,
+        fault => fault.map_or(0, |fault| fault.end()),
+    }
+}
+
+/// Live, a clock is set after `idle` of listening. So is one that an outlier has taken ahead, within the past. A step of up to a
+/// minute has to catch up as in a file.
+fn settled_live(case: &Case) -> i64 {
+    let is_set = |by: i64| by.abs() > MINUTE + case.out_of_order;
+    match case.clock_fault() {
+        Some(ClockFault { at, kind: ClockFaultKind::Step(by) | ClockFaultKind::Outlier(by @ 0..), .. })
+            if is_set(by) =>
+        {
+            let ends = case.disturbances.iter().map(|disturbance| disturbance.at + 2 * disturbance.duration);
+            ends.fold(at.max(case.start), i64::max) + case.idle_of(0)
+        }
+        _ => settled_in_file(case),
+    }
+}
+
+fn check_from(case: &Case, lines: &[String], settled: i64) -> Result<(), String> {
     let Some(fault) = case.clock_fault() else { return Ok(()) };
     let own = of_key(lines, fault.key);
     if case.forgets() {
-        key_recovers(case, fault, &own)?;
+        key_recovers(case, fault, &own, settled)?;
     }
     let has_alarm = case.stages[0].feature.has("delay: 2s, silent:");
     if matches!(fault.kind, ClockFaultKind::Backlog(_)) && has_alarm && case.out_of_order == 0 {
@@ -36,9 +68,9 @@ pub fn check(case: &Case, lines: &[String]) -> Result<(), String> {
     steady_keys_are_independent(case, lines)
 }
 
-/// Once its new offset has held for `idle` and three records, the key has the results that its later records have alone.
-fn key_recovers(case: &Case, fault: ClockFault, lines: &[String]) -> Result<(), String> {
-    let settled = fault.end() + case.idle_of(0) + 4 * BUSY_TICKS * case.tick();
+/// A few records after its clock has settled, the key has the results that its later records have alone.
+fn key_recovers(case: &Case, fault: ClockFault, lines: &[String], settled: i64) -> Result<(), String> {
+    let settled = settled + 4 * BUSY_TICKS * case.tick();
     let mut records = case.readings(fault.key);
     // A low value resets an alarm.
     let Some(first) = records.iter().find(|record| record.time > settled && record.value < 3).copied() else {

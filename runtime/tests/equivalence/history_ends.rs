@@ -54,7 +54,7 @@ stream Status = Readings .lookup(Active as a, on: k == a.k, outer: true) .emit(s
 #[test]
 fn lagging_key_continues_from_its_own_time_after_raise_at_end() {
     for connector in [Connector::Kafka, Connector::Mqtt] {
-        for (value, silent) in [(0, ", silent: 30s"), (9, "")] {
+        for (value, silent) in [(0, ", silent: 25s"), (9, "")] {
             let history = [reading(300, "b", value), reading(400, "b", value), reading(1_000, "a", 0)];
             let streams = format!(
                 "stream Hot = Readings .watermark(per: k) .partition_by(k) .alarm(when: v > 5, delay: 15s{silent}) .emit(k, alarm)"

@@ -68,7 +68,7 @@ stream Opened = Hot -> Door .within(5s) .partition_by(k) .emit(k)";
 }
 
 #[test]
-fn fleet_raises_excursion_in_backlog_after_silence() {
+fn fleet_raises_excursion_in_backlog_of_file() {
     let streams = r#"stream S = Reading .watermark(per: k) .partition_by(k)
     .alarm(when: v > 5, delay: 5m, silent: 10m, repeat: 15m)
     .where(k == "truck" and alarm == "raised") .emit(alarm_cause, alarm_since)"#;
@@ -79,7 +79,7 @@ fn fleet_raises_excursion_in_backlog_after_silence() {
     events.extend(times().skip(1).map(|time| reading(time, "truck", if warm.contains(&time) { 9 } else { 0 })));
     let results = replay(streams, &events);
     let raises = Vec::from_iter(results.iter().map(|result| result.split_once(' ').unwrap().1));
-    assert_eq!(raises, ["silent 600000", "condition 1200000"]);
+    assert_eq!(raises, ["condition 1200000"]);
 }
 
 #[test]
@@ -114,8 +114,84 @@ fn fleet_alarm_survives_reading_from_the_future() {
 
 #[test]
 fn fleet_alarm_survives_corrected_clock() {
-    let results = excursion_after(|minute| if minute < 50 { HOUR } else { 0 });
-    assert_eq!(results, ["4200 b raised", "6000 b cleared"]);
+    let streams = format!(
+        r#"{READING}
+stream S = Reading .from(broker, topic: "t0") .watermark(per: k) .partition_by(k) .alarm(when: v > 8, delay: 10m) .emit(k, alarm)"#
+    );
+    // Each error lasts from the start, or from the beginning of the excursion, until a minute within it.
+    for (from, error) in [(0, HOUR), (0, -HOUR), (0, -50 * YEAR), (12, 10 * YEAR), (12, -HOUR)] {
+        Scenario::check_timed(Connector::Mqtt, &streams, 1, |run| {
+            run.start();
+            for minute in 1..40 {
+                run.skip_to(minute * MINUTE);
+                let time = minute * MINUTE + if (from..15).contains(&minute) { error } else { 0 };
+                run.publish(0, reading(time, "b", if (10..30).contains(&minute) { 9 } else { 3 }));
+            }
+            assert_eq!(summary(&run.lines()), ["1200 b raised", "1800 b cleared"], "{from} {error}");
+        });
+    }
+}
+
+#[test]
+fn fleet_alarm_survives_frozen_clock() {
+    let streams = format!(
+        r#"{READING}
+stream S = Reading .from(broker, topic: "t0") .watermark(per: k) .partition_by(k) .alarm(when: v > 8, delay: 10m, silent: 3m) .emit(k, alarm)"#
+    );
+    Scenario::check_timed(Connector::Mqtt, &streams, 1, |run| {
+        run.start();
+        for minute in 1..40 {
+            run.skip_to(minute * MINUTE);
+            run.publish(0, reading(minute.min(5) * MINUTE, "b", if (10..30).contains(&minute) { 9 } else { 3 }));
+        }
+        assert_eq!(summary(&run.lines()), ["1200 b raised", "1800 b cleared"]);
+    });
+}
+
+#[test]
+fn fleet_buffer_of_device_corrects_its_window_once() {
+    let streams = format!(
+        r#"{READING}
+stream S = Reading .from(broker, topic: "t0") .watermark(per: k) .partition_by(k) .window(1m) .aggregate(n: count()) .emit(k, n)
+    .to(broker, topic: "results")"#
+    );
+    Scenario::check_timed(Connector::Mqtt, &streams, 2, |run| {
+        run.start();
+        run.skip_to(10);
+        run.publish(0, reading(10, "a", 0));
+        run.publish(0, reading(10, "b", 0));
+        run.skip_to(100);
+        run.stop();
+        run.start();
+        for time in [20, 30, 100] {
+            run.publish(0, reading(time, "a", 0));
+        }
+        run.publish(0, reading(100, "b", 0));
+        let mut results = summary(&run.lines());
+        results[..2].sort();
+        assert_eq!(results, ["60 a 1", "60 b 1", "60 a 3 1"]);
+        run.assert_ids_identify_results();
+    });
+}
+
+#[test]
+fn fleet_clock_is_set_by_records_that_share_their_timestamps() {
+    let streams = format!(
+        r#"{READING}
+stream S = Reading .from(broker, topic: "t0") .watermark(per: k, idle: 5s) .partition_by(k) .window(10s) .aggregate(n: count())
+    .emit(k, n) .to(broker, topic: "results")"#
+    );
+    Scenario::check_timed(Connector::Mqtt, &streams, 1, |run| {
+        run.start();
+        for time in (0..=42).step_by(3) {
+            run.skip_to(1000 + time);
+            let stamp = if time == 0 { 1000 } else { time };
+            run.publish(0, reading(stamp, "a", 0));
+            run.publish(0, reading(stamp, "a", 1));
+        }
+        let results = summary(&run.lines());
+        assert!(results.contains(&"40 a 8".into()), "{results:?}");
+    });
 }
 
 #[test]

@@ -49,16 +49,26 @@ pub fn run(case: &Case, plan: &Arc<Plan>) -> Result<Vec<String>, String> {
     input.run()
 }
 
-/// Returns the results of the devices of a fleet, after which only witnesses can advance per-key clocks.
+/// Returns the results of the devices of a fleet. With per-key clocks, each runs alone, unless the end of a file decides.
 pub fn run_fleet(case: &Case, plan: &Arc<Plan>) -> Result<Vec<String>, String> {
-    replay(plan, &payloads(&case.with_witnesses().records)).map(device_results)
+    if !case.has_key_clocks() || case.has_end() {
+        return replay(plan, &payloads(&case.with_witnesses().records)).map(device_results);
+    }
+    run_each_alone(case, plan)
 }
 
-/// Returns the results of one device, for a plan with a single watermark.
+pub fn run_each_alone(case: &Case, plan: &Arc<Plan>) -> Result<Vec<String>, String> {
+    let alone = case.keys().into_iter().map(|key| run_alone(&case.with_only_key(key), plan));
+    Ok(alone.collect::<Result<Vec<_>, _>>()?.concat())
+}
+
+/// Returns the results of one device, after which time passes until everything has fired.
 pub fn run_alone(case: &Case, plan: &Arc<Plan>) -> Result<Vec<String>, String> {
-    let mut lines = payloads(&case.records);
-    lines.push(unread_event(horizon(case)));
-    replay(plan, &lines).map(device_results)
+    let mut input = ReferenceInput::new(plan);
+    input.push(None, &payloads(&case.records));
+    input.advance(wall_at(horizon(case)));
+    input.end(None);
+    input.run().map(device_results)
 }
 
 /// Runs on JSON lines without a wall clock, as `--input` does.
@@ -110,6 +120,13 @@ impl<'p> ReferenceInput<'p> {
     fn push(&mut self, now: Option<i64>, lines: &[String]) {
         let text: String = lines.iter().flat_map(|line| [line, "\n"]).collect();
         self.decode(Chunk { now: now.map(wall_at), ..Chunk::default() }, &text);
+    }
+
+    /// As an embedded session does.
+    fn advance(&mut self, time: i64) {
+        let seq = self.chunks.len() as u64;
+        let chunk = Chunk { seq, clocks: vec![time].into(), ticks: Some(time), ..Chunk::default() };
+        self.chunks.push_back(DecodedChunk::empty(chunk, self.plan.inputs.len()));
     }
 
     fn end(&mut self, now: Option<i64>) {

@@ -7,6 +7,7 @@ use crate::check::{declaration, folder, plan_of};
 use crate::outcome::shifted;
 use crate::simulation::Simulation;
 use rarog_dataflow::observe::alarms::{AlarmAction, AlarmCommand};
+use rarog_testkit::Random;
 use serde_json::Value;
 use std::fs;
 
@@ -50,6 +51,23 @@ impl Scenario {
         fs::remove_dir_all(folder()).unwrap();
     }
 
+    /// Runs the steps once, for events with timestamps. The seed decides the number of workers and threads.
+    pub fn run_once<T>(connector: Connector, streams: &str, seed: u64, steps: impl FnOnce(&mut Scenario) -> T) -> T {
+        let plan = plan_of(&format!("connector broker = {}\n{streams}", declaration(connector)));
+        let random = &mut Random::scrambled(seed);
+        let case = Case {
+            seed,
+            connectors: vec![connector],
+            topics: vec![Topic { connector: 0, partitions: 1, is_table: false }; TOPICS],
+            layout: Layout { workers: random.pick(&[1, 1, 2]), threads: random.pick(&[1, 2]), ..Layout::default() },
+            ..Case::default()
+        };
+        fs::create_dir_all(folder()).unwrap();
+        let result = steps(&mut Scenario { simulation: Simulation::new(&case, &plan), published: 0 });
+        fs::remove_dir_all(folder()).unwrap();
+        result
+    }
+
     #[track_caller]
     fn take(&mut self, step: Step) {
         self.simulation.take(step).unwrap();
@@ -91,7 +109,11 @@ impl Scenario {
 
     /// Advances the wall clock to this many seconds after the origin, in one step.
     pub fn skip_to(&mut self, seconds: i64) {
-        self.take(Step::Advance(seconds * 1_000));
+        self.skip_to_ms(seconds * 1_000);
+    }
+
+    pub fn skip_to_ms(&mut self, ms: i64) {
+        self.take(Step::Advance(ms));
     }
 
     pub fn publish(&mut self, topic: usize, payload: Value) {

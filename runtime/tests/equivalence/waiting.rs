@@ -128,7 +128,7 @@ stream S = In where v == 1 as a -> not In where v == 0 .within(5s) .partition_by
             run.reconnect();
             run.wait(3_000);
             run.publish(0, json!({"k": "closed", "v": 0, "ts": ORIGIN_MS + 2_000}));
-            run.skip_to(60);
+            run.skip_to(90);
             assert_eq!(run.results("k"), json!(["open"]));
         });
     }

@@ -94,7 +94,7 @@ fn backlog_cancels_absences_and_starts_runs_on_arrival() {
 fn absences_wait_for_backlog_beyond_inflight_limit() {
     let windowed = format!(".partition_by(name) .window(1s) .aggregate(name) {TO_OUT}");
     for (watermark, rest) in
-        [("idle: 1h", &*windowed), ("idle: 1h, out_of_order: 1s", TO_OUT), ("idle: 1h, per: name", TO_OUT)]
+        [("idle: 1h", &*windowed), ("idle: 1h, out_of_order: 1s", TO_OUT), ("idle: 5s, per: name", TO_OUT)]
     {
         let home = &mut Home::start();
         let program = doors(watermark, rest);

@@ -12,6 +12,7 @@ mod clocks;
 pub mod commands;
 pub mod disorder;
 pub mod history;
+mod listened;
 mod origin;
 pub mod outage;
 pub mod result_rank;
@@ -33,6 +34,7 @@ use whole::Whole;
 
 pub use causes::{CauseList, RecordCause, RecordCauses, RowCause};
 pub use clocks::RecordClocks;
+pub use listened::Listened;
 pub use origin::{Origin, RowTag};
 pub use untimed::{Timing, UntimedRecords};
 
@@ -66,8 +68,6 @@ pub struct Chunk {
     /// Set if the messages belong to several sources, all of them active. [`Chunk::source`] is then that of the first.
     /// Each has the clock of its own records, unless it [follows](Chunk::follows) the chunk.
     pub mixed: Option<Arc<MixedSources>>,
-    /// For each per-key clock of the plan, the event times that advance it.
-    pub key_times: Option<Arc<Vec<Vec<KeyTime>>>>,
     /// Wall-clock time in ns at which the chunk was created (live runs only). It drives timers.
     pub now: Option<i64>,
     /// The records that have [`Chunk::now`] as their time, for lack of a timestamp. Set by the decoder.
@@ -97,6 +97,8 @@ pub struct Chunk {
     pub backlog_ends: Option<Arc<Vec<i64>>>,
     /// The latest outage of each source that has had one (live runs only).
     pub outages: Option<Arc<Vec<Outage>>>,
+    /// By source (live runs of plans with per-key clocks only).
+    pub listening: Option<Arc<Vec<Listened>>>,
     /// Set if the pipeline has started with `history:`.
     pub history: Option<ChunkHistory>,
     /// Commands for alarms, in a chunk without records.
@@ -224,17 +226,6 @@ pub enum Barrier {
     AllChanges,
 }
 
-/// An update of a per-key clock by one record.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct KeyTime {
-    /// Index of the record in the chunk.
-    pub record: u32,
-    /// Hash of the key.
-    pub key: u64,
-    /// Event time, ns.
-    pub time: i64,
-}
-
 /// The idleness of a source as of a chunk (live runs only).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum IdleClock {
@@ -337,6 +328,11 @@ impl Rows {
         }
     }
 
+    /// Returns whether a row is of a window that has fired before.
+    pub fn is_correction(&self, row: usize) -> bool {
+        self.released.as_ref().is_some_and(|windows| windows[row].revision > 0)
+    }
+
     #[inline]
     pub fn tag(&self, row: usize) -> RowTag {
         self.tags.as_ref().map_or_else(RowTag::default, |tags| tags[row])
@@ -361,4 +357,12 @@ pub struct Batch {
     pub rows: Option<Rows>,
     /// Rows that were late at the sending operator. Only `late(S)` reads them.
     pub late: Option<Rows>,
+    /// What an operator with per-key clocks tells the readers that combine its keys.
+    pub front: Option<Rows>,
+}
+
+impl Batch {
+    pub fn new(chunk: Arc<Chunk>, rows: Option<Rows>) -> Batch {
+        Batch { chunk, rows, late: None, front: None }
+    }
 }

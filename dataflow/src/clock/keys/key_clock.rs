@@ -1,253 +1,439 @@
-//! The clock of one key at one source, and the evidence that its offset has changed.
+//! The clock of one key. It knows only the key's own records, and the listening of their sources.
 
-use super::dating::Dating;
-use crate::state::gaps::Gap;
+use super::listening::{Listening, PastOutage};
 use crate::state::heap_size::{heap_size, without_heap};
-use crate::state::time::{FOREVER, NEVER, StepBack};
+use crate::state::time::NEVER;
 use serde::{Deserialize, Serialize};
 
-/// A new offset counts after this many records, and after `idle`.
-pub(super) const PROVING_RECORDS: u8 = 3;
+pub(super) const MINUTE: i64 = 60_000_000_000;
+const DAY: i64 = 24 * 60 * MINUTE;
+/// A step that is believed is still reported if it is longer.
+const YEAR: i64 = 365 * DAY;
 
-/// The fleet's time at one point of the input.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct FleetTime {
-    /// Silence is measured in it.
-    pub present: i64,
-    /// No silent key passes this time. It is infinite once the input cannot be from one clock.
-    pub ceiling: i64,
+/// In ns.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ClockRules {
+    pub idle: i64,
+    /// The distance beyond which a timestamp can be doubtful.
+    pub far: i64,
 }
 
-/// What determines a key's time until its next record.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct KeyPosition {
-    /// The highest event time since its clock was last set back. Until it is heard, its time at another source.
-    pub time: i64,
-    /// The present from which it counts as silent.
-    pub silent_since: i64,
-    /// The wall-clock time at which its last record was sent, or [`NEVER`].
-    pub arrived: i64,
-    pub standing: Standing,
+/// How a record has reached the pipeline.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Delivery {
+    File,
+    History,
+    /// It has waited at a broker.
+    Queued,
+    Live,
+    /// Its time is that of its arrival.
+    Untimed,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Standing {
-    /// Only other sources have had the key.
-    Unheard,
-    Heard,
+#[derive(Clone, Copy, Debug)]
+pub struct KeyRecord {
+    pub stamp: i64,
+    pub source: u32,
+    pub delivery: Delivery,
+    /// The wall-clock time at which it was read, or else the [time of its file](super::file_time).
+    pub now: i64,
 }
 
-impl KeyPosition {
-    #[inline]
-    pub fn is_heard(&self) -> bool {
-        self.standing != Standing::Unheard
-    }
-
-    /// Returns the key's time. It is paused until the key has been silent for `idle`, and then includes all its silence.
-    #[inline]
-    pub(super) fn at(&self, fleet: FleetTime, idle: i64) -> i64 {
-        let silence = fleet.present.saturating_sub(self.silent_since);
-        match (self.is_heard(), silence >= idle) {
-            (true, false) => self.time,
-            (true, true) => self.time.saturating_add(silence).min(fleet.ceiling.max(self.time)),
-            (false, false) => NEVER,
-            (false, true) => self.time.saturating_add(silence),
-        }
-    }
-
-    /// Returns the earliest time of the fleet at which the key has reached `time`.
-    pub(super) fn reaches(&self, time: i64, idle: i64) -> FleetTime {
-        if self.is_heard() && self.time >= time {
-            return FleetTime { present: NEVER, ceiling: NEVER };
-        }
-        let present = self.silent_since.saturating_add(idle.max(time.saturating_sub(self.time)));
-        FleetTime { present, ceiling: if self.is_heard() { time } else { NEVER } }
-    }
-
-    /// Returns its time plus the wall-clock time since its last record.
-    pub fn at_wall_clock(&self, wall: i64) -> i64 {
-        match (wall, self.arrived) {
-            (FOREVER, _) => FOREVER,
-            (_, NEVER) => self.time,
-            (wall, arrived) => self.time.saturating_add(wall.saturating_sub(arrived).max(0)),
-        }
-    }
-}
-
-#[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct KeyClock {
-    pub position: KeyPosition,
-    /// How far it is ahead of the fleet's present. Staleness of the present only ever makes it too high.
-    pub offset: i64,
-    /// It is ahead by at least this much, because its records have preceded those of others. [`NEVER`] if that is unknown.
-    pub least_offset: i64,
-    pub dating: Dating,
-    pub change: Option<Box<OffsetChange>>,
-}
-
-without_heap!(OffsetChange);
-heap_size!(KeyClock { change });
-
-impl KeyClock {
-    pub(super) fn unheard(time: i64, silent_since: i64) -> KeyClock {
-        let position = KeyPosition { time, silent_since, arrived: NEVER, standing: Standing::Unheard };
-        KeyClock { position, offset: 0, least_offset: 0, dating: Dating::Final, change: None }
-    }
-
-    /// Returns the present that its time implies.
-    pub(super) fn implied_present(&self) -> i64 {
-        self.position.time.saturating_sub(self.offset)
-    }
-
-    pub(super) fn has_own_clock(&self) -> bool {
-        self.offset != 0 || self.least_offset != 0
-    }
-
-    pub(super) fn has_leapt(&self) -> bool {
-        matches!(self.change.as_deref(), Some(OffsetChange::Leap(_)))
-    }
-
-    /// Returns the present that a record implies, if it goes on from a lead that no other key has disputed.
-    pub(super) fn holds_leap(&self, time: i64, idle: i64) -> Option<i64> {
-        match self.change.as_deref() {
-            Some(OffsetChange::Leap(leap)) if leap.verdict == Verdict::Open && time.saturating_sub(leap.to) >= idle => {
-                Some(time.saturating_sub(self.offset))
-            }
-            // It may have been seen first after a pause.
-            None if self.offset > 0 && self.least_offset <= 0 && time >= self.position.time => Some(time),
-            _ => None,
-        }
-    }
-
-    #[inline]
-    pub(super) fn is_disputed(&self) -> bool {
-        matches!(self.change.as_deref(), Some(OffsetChange::Leap(leap)) if leap.verdict != Verdict::Open)
-    }
-
-    /// Returns the latest present at which a record with this time can have arrived, if that is known.
-    #[inline]
-    pub(super) fn latest_arrival(&self, time: i64) -> Option<i64> {
-        let is_unknown = self.least_offset == NEVER || matches!(self.change.as_deref(), Some(OffsetChange::Back(_)));
-        if is_unknown { None } else { Some(time.saturating_sub(self.least_offset)) }
-    }
-}
-
-/// The latest records of a key do not fit its offset.
-#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-pub enum OffsetChange {
-    /// They are ahead of the fleet: all keys have paused, or its clock has jumped.
-    Leap(Leap),
-    /// They are behind the fleet: they are a backlog, or its clock lags.
-    Lag(Drift),
-    /// They are behind its own clock: they are late, or its clock was set back.
-    Back(Drift),
-}
-
-#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-pub struct Leap {
-    pub from: i64,
-    pub to: i64,
-    /// The present after its first record.
-    pub present: i64,
-    pub records: u8,
-    pub verdict: Verdict,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+/// What becomes of a record.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verdict {
-    Open,
-    /// Another key has gone on at the old time.
-    Disputed,
-    /// The wall clock shows that this time has not passed.
-    Refuted,
-}
-
-/// Compares the progress of a key with that of the fleet.
-#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-pub struct Drift {
-    /// The time of its first record.
-    pub first: i64,
-    /// The present at that record.
-    first_present: i64,
-    /// The lowest and the highest offset since the comparison began.
-    offsets: [i64; 2],
-    records: u8,
-    /// The key's time and the present when the comparison began.
-    began: (i64, i64),
-}
-
-impl Drift {
-    pub fn new(time: i64, present: i64) -> Drift {
-        Drift {
-            first: time,
-            first_present: present,
-            offsets: [time.saturating_sub(present); 2],
-            records: 1,
-            began: (time, present),
-        }
-    }
-
-    /// Adds a record. Returns whether the key has kept pace with the fleet for `idle`, which a backlog does not.
-    pub fn holds(&mut self, time: i64, present: i64, idle: i64) -> bool {
-        let [own, elapsed] = self.add(time, present);
-        self.is_due(elapsed, idle) && self.decide(own.abs_diff(elapsed) <= elapsed.unsigned_abs() / 4, time, present)
-    }
-
-    /// Like [`Drift::holds`], but the record that decides does not depend on how stale the present is.
-    pub fn holds_by_own_clock(&mut self, time: i64, present: i64, idle: i64) -> bool {
-        let [own, elapsed] = self.add(time, present);
-        let has_kept_pace = own.abs_diff(elapsed) <= own.max(elapsed).unsigned_abs() / 2;
-        // A comparison that began again between two steps of the present could take the next one for the key's pace.
-        self.is_due(own, idle) && (has_kept_pace || elapsed >= idle) && self.decide(has_kept_pace, time, present)
-    }
-
-    /// Returns how far the key and the fleet have advanced.
-    fn add(&mut self, time: i64, present: i64) -> [i64; 2] {
-        self.records = self.records.saturating_add(1);
-        let offset = time.saturating_sub(present);
-        self.offsets = [self.offsets[0].min(offset), self.offsets[1].max(offset)];
-        [time.saturating_sub(self.began.0), present.saturating_sub(self.began.1)]
-    }
-
-    fn is_due(&self, length: i64, idle: i64) -> bool {
-        self.records >= PROVING_RECORDS && length >= idle.max(1)
-    }
-
-    fn decide(&mut self, has_kept_pace: bool, time: i64, present: i64) -> bool {
-        if !has_kept_pace {
-            *self = Drift { offsets: [time.saturating_sub(present); 2], began: (time, present), ..*self };
-        }
-        has_kept_pace
-    }
-
-    /// Returns the key's offset. A stale present makes it seem higher, and a delayed record lower.
-    pub fn offset(&self, least_offset: i64) -> i64 {
-        let [lowest, highest] = self.offsets;
-        if least_offset == NEVER { highest } else { least_offset.clamp(lowest, highest) }
-    }
-
-    /// Returns whether the key has had the same time for this long.
-    pub fn has_stopped(&self, time: i64, present: i64, length: i64) -> bool {
-        time == self.first && self.records >= PROVING_RECORDS && present.saturating_sub(self.first_present) >= length
-    }
-
-    /// Returns whether it has lasted by the key's own clock.
-    pub fn has_lasted(&self, time: i64, idle: i64) -> bool {
-        self.records >= PROVING_RECORDS && time.saturating_sub(self.first) >= idle
-    }
+    Believed,
+    /// The key's next record decides.
+    Pending,
+    /// The record counts at the key's clock.
+    Doubtful {
+        date: i64,
+    },
+    /// The clock was at this time, and continues from the record.
+    Set {
+        from: i64,
+    },
 }
 
 /// What a record has shown about the clock of its key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ClockJump {
-    /// It has leapt further than the fleet.
-    Ahead { from: i64, to: i64 },
-    /// Likewise, and the skipped time is known not to have passed.
-    Skip(Gap),
-    /// Its records keep having this time.
+    Doubtful { clock: i64, stamp: i64 },
     Stopped { at: i64 },
-    /// The record is far behind the clock, which stays where it is.
-    Behind { from: i64, to: i64 },
-    /// The clock now continues from an earlier time.
-    Back { from: i64, to: i64, step: StepBack },
+    Step { from: i64, to: i64 },
+}
+
+/// Positions are those of [`Listening`] at `source`.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct KeyClock {
+    /// The highest timestamp that was believed.
+    pub time: i64,
+    /// The position at which the clock was at `time`.
+    since: i64,
+    /// The [`KeyRecord::now`] of that moment.
+    pub arrived: i64,
+    /// The clock when the key was last heard.
+    pub dated: i64,
+    /// The earliest and the latest position at which that can have been. An outage moves them, once.
+    earliest: i64,
+    heard: i64,
+    has_restarted: bool,
+    /// That of its last record.
+    pub source: u32,
+    evidence: Evidence,
+    doubt: Option<Box<Doubt>>,
+}
+
+/// What the next timestamp is compared with.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+enum Evidence {
+    /// The key has not been heard live.
+    None,
+    /// The most by which a timestamp was ahead of its arrival.
+    Lead(i64),
+    /// In a file, the last step.
+    Pace(i64),
+    Untimed,
+}
+
+/// The latest records were doubtful.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+struct Doubt {
+    stamp: i64,
+    /// The position from which their timestamps have risen.
+    rising_since: i64,
+    /// The position from which the key's time has stood still for them.
+    since: i64,
+    kind: DoubtKind,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+enum DoubtKind {
+    Behind,
+    Repeated,
+    Ahead,
+    /// Ahead in a file, with its [`KeyRecord::now`].
+    Pending(i64),
+}
+
+without_heap!(Doubt);
+heap_size!(KeyClock { doubt });
+
+impl KeyClock {
+    pub const UNHEARD: KeyClock = KeyClock::at_time(NEVER);
+
+    /// Returns a clock whose silence begins with [`KeyClock::resume`].
+    pub const fn at_time(time: i64) -> KeyClock {
+        KeyClock {
+            time,
+            since: NEVER,
+            arrived: NEVER,
+            dated: time,
+            earliest: NEVER,
+            heard: NEVER,
+            has_restarted: false,
+            source: u32::MAX,
+            evidence: Evidence::None,
+            doubt: None,
+        }
+    }
+
+    /// Lets a clock that has no source listen at one, as after an outage.
+    pub fn resume(&mut self, source: u32, now: i64, listening: &Listening) {
+        let position = if listening.is_file { self.time } else { listening.position_at(source, now) };
+        let arrived = if listening.is_file { self.time } else { now };
+        let earliest = if listening.is_file { NEVER } else { position };
+        let doubt = if self.pending().is_some() { self.doubt.take() } else { None };
+        *self = KeyClock {
+            since: position,
+            arrived,
+            earliest,
+            heard: position,
+            source,
+            doubt,
+            ..KeyClock::at_time(self.time)
+        };
+    }
+
+    #[inline]
+    pub fn is_heard(&self) -> bool {
+        self.time != NEVER
+    }
+
+    /// Returns its time plus the listening since then.
+    #[inline]
+    pub fn now(&self, listening: &Listening) -> i64 {
+        self.time.saturating_add(listening.position(self.source).saturating_sub(self.since).max(0))
+    }
+
+    /// Returns its time plus the wall-clock time since then.
+    pub fn at_wall_clock(&self, wall: i64) -> i64 {
+        self.time.saturating_add(wall.saturating_sub(self.arrived).max(0))
+    }
+
+    /// Returns for how long its source has listened since its last record.
+    pub fn quiet(&self, listening: &Listening) -> i64 {
+        listening.position(self.source).saturating_sub(self.heard)
+    }
+
+    /// Returns by how much the clock must be past a time, and the position before which it does not count at all.
+    #[inline]
+    fn margins(&self, idle: i64) -> (i64, i64) {
+        match self.evidence {
+            Evidence::Untimed | Evidence::Pace(_) => (0, NEVER),
+            Evidence::Lead(_) => (idle, NEVER),
+            // It may only seem to be late.
+            Evidence::None => (idle, self.heard.saturating_add(idle)),
+        }
+    }
+
+    /// Returns the time up to which its results fire.
+    #[inline]
+    pub fn reached(&self, idle: i64, listening: &Listening) -> i64 {
+        let (margin, start) = self.margins(idle);
+        if listening.position(self.source) < start {
+            return self.time;
+        }
+        self.time.max(self.now(listening).saturating_sub(margin))
+    }
+
+    /// Returns the position at which it has [reached](KeyClock::reached) a time after its own.
+    #[inline]
+    pub fn reaches(&self, time: i64, idle: i64) -> i64 {
+        let (margin, start) = self.margins(idle);
+        self.since.saturating_add(margin).saturating_add(time.saturating_sub(self.time)).max(start)
+    }
+
+    /// Returns the position after which the key has been silent up to a deadline, for at most `length`.
+    #[inline]
+    pub fn silent_until(&self, deadline: i64, length: i64) -> i64 {
+        self.heard.saturating_add(deadline.saturating_sub(self.dated).min(length))
+    }
+
+    /// Returns the deadline before which silences of this length have [lasted](KeyClock::silent_until).
+    pub fn silence_limit(&self, length: i64, listening: &Listening) -> i64 {
+        match self.quiet(listening) {
+            quiet if quiet > length => i64::MAX,
+            quiet => self.dated.saturating_add(quiet),
+        }
+    }
+
+    /// Returns for how long the key can have been silent before a record, in listening.
+    #[inline]
+    pub fn longest_silence(&self, record: KeyRecord, listening: &Listening) -> i64 {
+        match record.delivery {
+            Delivery::File => i64::MAX,
+            Delivery::Untimed => self.quiet(listening).max(0),
+            Delivery::History | Delivery::Queued | Delivery::Live => {
+                listening.position_at(self.source, record.now).saturating_sub(self.earliest)
+            }
+        }
+    }
+
+    /// Restarts its silence at an outage, unless one has done so already. Returns its clock at that moment.
+    pub fn restart(&mut self, outage: &PastOutage) -> Option<i64> {
+        if outage.source != self.source || std::mem::replace(&mut self.has_restarted, true) {
+            return None;
+        }
+        self.dated = self.dated.saturating_add(outage.position.saturating_sub(self.heard).max(0));
+        self.heard = self.heard.max(outage.position);
+        self.earliest = self.heard;
+        Some(self.dated)
+    }
+
+    /// Returns the timestamp of a record that is [`Verdict::Pending`].
+    #[inline]
+    pub fn pending(&self) -> Option<i64> {
+        let doubt = self.doubt.as_deref()?;
+        matches!(doubt.kind, DoubtKind::Pending(_)).then_some(doubt.stamp)
+    }
+
+    /// Decides on the pending record, given the timestamp that follows it.
+    #[cold]
+    pub fn settle(
+        &mut self,
+        next: Option<i64>,
+        rules: ClockRules,
+        listening: &Listening,
+    ) -> (Verdict, Option<ClockJump>) {
+        let Some(Doubt { stamp, kind: DoubtKind::Pending(now), .. }) = self.doubt.take().map(|doubt| *doubt) else {
+            return (Verdict::Believed, None);
+        };
+        if next.is_some_and(|next| (self.time.saturating_sub(rules.far)..stamp - rules.far).contains(&next)) {
+            let date = self.now(listening);
+            return (Verdict::Doubtful { date }, Some(ClockJump::Doubtful { clock: date, stamp }));
+        }
+        (
+            Verdict::Believed,
+            self.believe(KeyRecord { stamp, source: self.source, delivery: Delivery::File, now }, listening),
+        )
+    }
+
+    /// Takes a record. `behind` is the time from which its timestamp can be far behind.
+    #[inline]
+    pub fn read(
+        &mut self,
+        record: KeyRecord,
+        behind: i64,
+        rules: ClockRules,
+        listening: &Listening,
+    ) -> (Verdict, Option<ClockJump>) {
+        if record.source != self.source {
+            self.move_to(record.source, listening);
+        }
+        match self.doubt_of(record, behind, rules, listening) {
+            None => (Verdict::Believed, self.believe(record, listening)),
+            Some(kind) => self.doubt(kind, record, rules, listening),
+        }
+    }
+
+    #[cold]
+    fn move_to(&mut self, source: u32, listening: &Listening) {
+        if self.is_heard() {
+            let doubt = self.doubt.iter_mut().flat_map(|doubt| [&mut doubt.since, &mut doubt.rising_since]);
+            for position in [&mut self.since, &mut self.earliest, &mut self.heard].into_iter().chain(doubt) {
+                *position = listening.convert(*position, self.source, source);
+            }
+        }
+        self.source = source;
+    }
+
+    #[inline]
+    fn doubt_of(&self, record: KeyRecord, behind: i64, rules: ClockRules, listening: &Listening) -> Option<DoubtKind> {
+        let KeyRecord { stamp, delivery, now, .. } = record;
+        if !self.is_heard() || delivery == Delivery::Untimed {
+            return None;
+        }
+        if self.doubt.as_deref().is_some_and(|doubt| doubt.kind == DoubtKind::Repeated && doubt.stamp == stamp) {
+            return Some(DoubtKind::Repeated);
+        }
+        if stamp < behind.saturating_sub(rules.far) {
+            return Some(DoubtKind::Behind);
+        }
+        let step = stamp.saturating_sub(self.time);
+        if delivery == Delivery::File {
+            let pace = if let Evidence::Pace(pace) = self.evidence { pace } else { 0 };
+            return (step > rules.far.saturating_add(pace.saturating_mul(2))).then_some(DoubtKind::Pending(now));
+        }
+        if step == 0 && self.now(listening).saturating_sub(self.time) > rules.far {
+            return Some(DoubtKind::Repeated);
+        }
+        // A backlog does not show how far ahead a clock is.
+        let assumed = || self.time.saturating_sub(now).max(0).saturating_add(DAY);
+        let lead = if let Evidence::Lead(lead) = self.evidence { lead } else { assumed() };
+        (step > 0 && stamp.saturating_sub(now) > lead.saturating_add(rules.far).max(-rules.far))
+            .then_some(DoubtKind::Ahead)
+    }
+
+    #[inline]
+    fn believe(&mut self, record: KeyRecord, listening: &Listening) -> Option<ClockJump> {
+        let KeyRecord { stamp, source, delivery, now } = record;
+        let from = self.time;
+        let step = stamp.saturating_sub(from);
+        self.doubt = None;
+        self.has_restarted = false;
+        if delivery == Delivery::File {
+            if step > 0 {
+                self.evidence = Evidence::Pace(if from == NEVER { 0 } else { step });
+                self.time = stamp;
+                self.since = stamp;
+                self.dated = stamp;
+                self.heard = stamp;
+            }
+            self.arrived = now;
+        } else {
+            let listened = listening.position(source);
+            let latest = listening.position_at(source, now);
+            // A queued record is assumed to have come as its timestamp suggests.
+            let sent = match (delivery, self.evidence) {
+                (Delivery::Live | Delivery::Untimed, _) => latest,
+                (_, Evidence::Lead(_)) => self.since.saturating_add(step).clamp(listened, latest),
+                (Delivery::Queued, _) if listened == NEVER => latest,
+                (Delivery::History, _) => latest.saturating_sub(now.saturating_sub(stamp).max(0)),
+                _ => latest.saturating_sub(now.saturating_sub(stamp)).clamp(listened, latest),
+            };
+            self.evidence = match (delivery, self.evidence) {
+                (Delivery::Untimed, _) => Evidence::Untimed,
+                (Delivery::Live, Evidence::Lead(lead)) => Evidence::Lead(lead.max(stamp.saturating_sub(now))),
+                (Delivery::Live, _) => Evidence::Lead(stamp.saturating_sub(now)),
+                (_, Evidence::Lead(_)) => self.evidence,
+                _ => Evidence::None,
+            };
+            let is_known = self.evidence != Evidence::None;
+            self.heard = self.heard.max(if is_known && step > 0 { sent } else { latest });
+            self.earliest = match delivery {
+                _ if is_known => sent,
+                Delivery::History => NEVER,
+                _ => listened,
+            };
+            if step > 0 {
+                self.time = stamp;
+                self.since = sent;
+                self.arrived = now.saturating_sub(latest.saturating_sub(sent));
+                self.dated = stamp;
+            }
+        }
+        (step > YEAR && from != NEVER).then_some(ClockJump::Step { from, to: stamp })
+    }
+
+    #[cold]
+    fn doubt(
+        &mut self,
+        kind: DoubtKind,
+        record: KeyRecord,
+        rules: ClockRules,
+        listening: &Listening,
+    ) -> (Verdict, Option<ClockJump>) {
+        let KeyRecord { stamp, source, delivery, now } = record;
+        let listened = listening.position(source);
+        let clock = self.now(listening);
+        let earlier = self.doubt.as_deref().copied();
+        // Records can share a timestamp, or be out of order.
+        let run = earlier.filter(|of| of.kind == kind && stamp >= of.stamp.saturating_sub(rules.far));
+        let has_risen = run.is_some_and(|of| stamp > of.stamp);
+        let mut doubt = Doubt {
+            stamp: run.map_or(stamp, |of| of.stamp.max(stamp)),
+            rising_since: run.map_or(listened, |of| of.rising_since),
+            since: earlier.map_or(listened, |of| of.since),
+            kind,
+        };
+        let has_lasted = |since: i64| listened != NEVER && listened.saturating_sub(since) >= rules.idle.max(1);
+        if delivery != Delivery::File {
+            let is_right = stamp.abs_diff(now) <= MINUTE.unsigned_abs();
+            if kind != DoubtKind::Repeated && (is_right || has_risen && has_lasted(doubt.rising_since)) {
+                *self = KeyClock { source, ..KeyClock::UNHEARD };
+                self.believe(record, listening);
+                return (Verdict::Set { from: clock }, Some(ClockJump::Step { from: clock, to: stamp }));
+            }
+            self.earliest = listened;
+            self.heard = listening.position_at(source, now);
+            self.has_restarted = false;
+            self.dated = clock;
+            // Otherwise these records would wait for a time that never comes.
+            if kind != DoubtKind::Behind && has_lasted(doubt.since) {
+                self.time = clock;
+                self.since = listened;
+                self.arrived = now;
+                doubt.since = listened;
+            }
+        }
+        self.doubt = Some(Box::new(doubt));
+        match kind {
+            DoubtKind::Pending(_) => (Verdict::Pending, None),
+            DoubtKind::Repeated => (Verdict::Doubtful { date: clock }, Some(ClockJump::Stopped { at: stamp })),
+            DoubtKind::Behind | DoubtKind::Ahead => {
+                (Verdict::Doubtful { date: clock }, Some(ClockJump::Doubtful { clock, stamp }))
+            }
+        }
+    }
+
+    /// Returns whether it is known to differ from the wall clock.
+    pub fn is_wrong(&self) -> bool {
+        matches!(self.evidence, Evidence::Lead(lead) if lead.abs_diff(0) > MINUTE.unsigned_abs())
+    }
+
+    /// Returns whether its last record was far behind its time.
+    pub fn was_behind(&self) -> bool {
+        self.doubt.as_deref().is_some_and(|doubt| doubt.kind == DoubtKind::Behind)
+    }
 }

@@ -1,309 +1,257 @@
-//! The time of an operator with `.watermark(per:)`: a watermark for each key.
+//! The time of an operator with `.watermark(per:)`: a watermark for each key (ADR 59).
 //!
 //! ```text
-//!  KeyTimes ─┬─ its own clock ──────┬─ source 0: Fleet ── Present, and a KeyClock for each key
-//!            │                      └─ source 1: Fleet
-//!            └─ that of a producer ─── source 0: Fleet
+//!  KeyClocks ── Listening of each source         KeyTime ─┬─ its own Lane: a KeyClock, and its time at each source
+//!  (one for the operator)                        (a part  └─ a Lane for each producer with another clock
+//!                                                 of a key's state)
 //! ```
-//! Each fleet is a *lane*. A key's time is its minimum over the lanes, so a reader does not overtake its producers.
+//! Invariants: a key's time depends only on its own records and on listening. It is the minimum over its lanes, so a reader
+//! does not overtake its producers.
 
-pub(crate) mod dating;
-mod fleet;
-pub(crate) mod key_clock;
-pub(crate) mod present;
-pub mod saved;
-mod sources;
-#[cfg(test)]
-mod tests;
-mod view;
+mod file_time;
+pub(crate) mod front;
+mod key_clock;
+mod lane;
+mod listening;
+pub(crate) mod side_inputs;
 
-pub use fleet::{KeyUpdate, UpdateCause};
-pub use key_clock::{ClockJump, KeyPosition};
-pub use view::{KeyView, Wakeup};
+pub use file_time::FileTime;
+pub use key_clock::{ClockJump, Delivery, KeyClock, KeyRecord, Verdict};
+pub use lane::{Lane, Wakeup};
+pub use listening::{Listening, PastOutage};
 
-use super::ClockContext;
-use super::history::{HistoryStage, StreamHistory};
 use super::producers::{emits_without_input, upstream};
-use crate::batch::{Chunk, KeyTime, Rows, phase};
-use crate::state::gaps::Gap;
+use super::{ClockContext, ClockMode};
+use crate::batch::Chunk;
 use crate::state::heap_size::heap_size;
-use crate::state::key::KeyColumns;
 use crate::state::time::{FOREVER, NEVER};
-use fleet::Fleet;
-use key_clock::FleetTime;
-use present::{FleetSettings, HOUR};
-use rarog_plan::plan::{InputId, Op, Plan};
-use sources::{KeyClocks, SourceRole};
-use std::sync::Arc;
+use front::{Front, HOUR};
+use key_clock::{ClockRules, MINUTE};
+use lane::LaneRules;
+use listening::SourceState;
+use rarog_plan::plan::NodeId;
+use serde::{Deserialize, Serialize};
+use side_inputs::{KeyColumn, key_columns};
 
-/// Extracts the key and event time of each record, for each per-key clock of the plan. Returns `None` if it has none.
-pub fn key_times(plan: &Plan, inputs: &[Option<Rows>]) -> Option<Arc<Vec<Vec<KeyTime>>>> {
-    if plan.key_clocks.is_empty() {
-        return None;
+/// A [`Front`] is computed once in this much listening.
+const FRONT_INTERVAL: i64 = MINUTE / 60;
+
+/// The clocks of one key.
+#[derive(Clone, Serialize, Deserialize)]
+pub struct KeyTime {
+    pub own: Lane,
+    /// Those of producers, as far as they have had the key.
+    producers: Box<[Lane]>,
+}
+
+heap_size!(KeyTime { own, producers });
+
+impl KeyTime {
+    pub fn at_time(time: i64) -> KeyTime {
+        KeyTime { own: Lane::new(KeyClock::at_time(time)), producers: Box::default() }
     }
-    let of_clock = |columns: &[(InputId, u32)]| {
-        let mut times = Vec::new();
-        for (input, column) in columns {
-            let Some(Some(rows)) = inputs.get(*input as usize) else { continue };
-            let keys = KeyColumns::new(vec![rows.columns[*column as usize].clone()], rows.len());
-            let records = rows.pos.iter().map(|pos| (pos >> phase::BITS) as u32);
-            times.extend(records.zip(&*rows.time).zip(keys.hashes).map(|((record, time), key)| KeyTime {
-                record,
-                key,
-                time: *time,
-            }));
-        }
-        if columns.len() > 1 {
-            times.sort_by_key(|time| time.record);
-        }
-        times
-    };
-    Some(Arc::new(plan.key_clocks.iter().map(|clock| of_clock(&clock.columns)).collect()))
-}
 
-/// A [`KeyUpdate`] within a chunk.
-#[derive(Clone, Copy, Debug)]
-pub struct KeyEvent {
-    pub record: u32,
-    pub lane: u32,
-    pub update: KeyUpdate,
-}
-
-/// The time of one fleet during the current chunk.
-struct Lane {
-    /// The index in [`KeyTimes::clocks`], where the operator's own clock is the first.
-    clock: usize,
-    source: usize,
-    idle: i64,
-    /// See [`NodeClock::has_commands`].
-    has_commands: bool,
-    /// Before the chunk, and after its first record.
-    holds: [HeldKeys; 2],
-    began: FleetTime,
-    /// After each record, if the chunk is from its source.
-    times: Vec<FleetTime>,
-    last: FleetTime,
-}
-
-impl Lane {
+    /// Returns a lane by its index in [`KeyClocks::lanes`].
     #[inline]
-    fn counts(&self, phase: usize) -> bool {
-        self.holds[phase] != HeldKeys::None
+    pub fn lane(&mut self, index: usize) -> &mut Lane {
+        let Some(producer) = index.checked_sub(1) else { return &mut self.own };
+        if self.producers.len() <= producer {
+            let mut producers = std::mem::take(&mut self.producers).into_vec();
+            producers.resize(index, Lane::new(KeyClock::UNHEARD));
+            self.producers = producers.into();
+        }
+        &mut self.producers[producer]
+    }
+
+    pub fn lanes_mut(&mut self) -> impl Iterator<Item = &mut Lane> {
+        std::iter::once(&mut self.own).chain(&mut self.producers)
     }
 }
 
-/// The keys that a lane holds back.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum HeldKeys {
-    None,
-    /// All sources are idle, so it has no backlog with the keys that only others have had.
-    Own,
-    All,
-}
-
-/// What a chunk has changed for all keys.
-#[derive(Default)]
-pub struct FleetChanges {
-    /// Whether a key's time may have changed other than by the present of a lane.
-    pub is_stale: bool,
-    /// The wall-clock time at which an outage has ended, or [`FOREVER`] if one has begun.
-    pub outage_end: Option<i64>,
-}
-
-pub struct KeyTimes {
-    clocks: Vec<KeyClocks>,
-    lanes: Vec<Lane>,
+/// What all keys of an operator share.
+pub struct KeyClocks {
+    /// Its own, and then those of its producers.
+    pub lanes: Vec<LaneRules>,
+    pub listening: Listening,
     /// The delay of a key's watermark.
-    delay: i64,
-    /// See [`Plan::backlog_delay`].
+    pub delay: i64,
+    /// Whether its rows can be the results of time.
+    pub has_producers: bool,
+    /// See [`Plan::backlog_delay`](rarog_plan::plan::Plan::backlog_delay).
     backlog_delay: Option<i64>,
-    /// Like [`Lane::holds`], whether a backlog holds back all watermarks.
-    is_held: [bool; 2],
-    /// Silence advances no key to this time. Near the end of a history, a key may just be behind.
-    silence_limit: i64,
-    /// The gap after the history.
-    gap: Option<Gap>,
-    /// The latest [`Chunk::connected_since`] of its sources.
-    connected_since: Option<i64>,
+    mode: ClockMode,
+    /// The interval of the latest front.
+    front_interval: i64,
 }
 
-heap_size!(KeyTimes { clocks });
+heap_size!(KeyClocks { listening });
 
-/// A per-key clock that the time of a node depends on.
-struct NodeClock {
-    /// Its index in [`Plan::key_clocks`].
-    number: usize,
-    settings: FleetSettings,
-    /// Whether an alarm on this clock reads commands, which can precede the first record of their key.
-    has_commands: bool,
-}
-
-/// Returns the clocks of a node, its own first.
-fn clocks_of(context: &ClockContext<'_>) -> Vec<NodeClock> {
+/// Returns the clocks that the time of a node depends on, its own first.
+fn lanes_of(context: &ClockContext<'_>) -> Vec<LaneRules> {
     let plan = context.plan;
-    let mut clocks: Vec<NodeClock> = Vec::new();
+    let mut lanes: Vec<LaneRules> = Vec::new();
     for node in std::iter::once(context.node).chain(upstream(plan, context.node)) {
         let Some((number, operator)) = plan.key_clock(node) else { continue };
-        let settings = FleetSettings { idle: operator.idle, out_of_order: operator.out_of_order };
-        let columns = |number: usize| &plan.key_clocks[number].columns;
-        let has_same_key = |own: usize| columns(number).iter().all(|column| columns(own).contains(column));
-        let is_needed = clocks
-            .first()
-            .is_none_or(|own| has_same_key(own.number) && emits_without_input(plan, &plan.nodes[node as usize]));
-        let has_commands = matches!(&plan.nodes[node as usize].op, Op::Alarm(alarm) if alarm.commands.is_some());
-        match clocks.iter_mut().find(|known| known.number == number && known.settings.idle == settings.idle) {
-            Some(known) => {
-                // A reader must see the same steps as its producer.
-                known.settings.out_of_order = known.settings.out_of_order.min(settings.out_of_order);
-                known.has_commands |= has_commands;
-            }
-            None if is_needed => clocks.push(NodeClock { number, settings, has_commands }),
-            None => {}
+        let columns: Vec<KeyColumn> = key_columns(plan, number).collect();
+        let rules = ClockRules { idle: operator.idle, far: MINUTE.saturating_add(operator.out_of_order) };
+        let op = &plan.nodes[node as usize].op;
+        if let Some(known) = lanes.iter_mut().find(|known| known.columns == columns && known.rules.idle == rules.idle) {
+            // A reader must doubt the same records as its producer.
+            known.rules.far = known.rules.far.min(rules.far);
+            known.add_operator(op);
+        } else if lanes.first().is_none_or(|own| columns.iter().all(|column| own.columns.contains(column))) {
+            let sources = sources_of(&columns, context);
+            lanes.push_mut(LaneRules::new(columns, sources, rules)).add_operator(op);
         }
     }
-    clocks
+    lanes
 }
 
-impl KeyTimes {
-    pub fn new(out_of_order: i64, context: &ClockContext<'_>) -> KeyTimes {
+fn sources_of(columns: &[KeyColumn], context: &ClockContext<'_>) -> Vec<u32> {
+    let count = context.mode.sources.max(1);
+    let named: Vec<Vec<u32>> = columns.iter().map(|of| context.plan.sources_of(Some(of.input), count)).collect();
+    let reads_all = context.mode.is_replay() || named.iter().any(Vec::is_empty);
+    (0..count as u32).filter(|source| reads_all || named.iter().any(|named| named.contains(source))).collect()
+}
+
+impl KeyClocks {
+    pub fn new(out_of_order: i64, context: &ClockContext<'_>) -> KeyClocks {
         let plan = context.plan;
-        let mut clocks = Vec::new();
-        let mut lanes = Vec::new();
-        for (clock, NodeClock { number, settings, has_commands }) in clocks_of(context).into_iter().enumerate() {
-            let sources = KeyClocks::new(plan, number, clock, settings, context.mode);
-            for (source, fleet) in sources.fleets.iter().enumerate().filter(|(source, _)| sources.reads(*source)) {
-                let began = fleet.time();
-                let last = began;
-                lanes.push(Lane {
-                    clock,
-                    source,
-                    idle: settings.idle,
-                    has_commands,
-                    holds: [HeldKeys::All; 2],
-                    began,
-                    times: Vec::new(),
-                    last,
-                });
-            }
-            clocks.push(sources);
-        }
-        KeyTimes {
-            clocks,
-            lanes,
+        let emits = |node: NodeId| emits_without_input(plan, &plan.nodes[node as usize]);
+        KeyClocks {
+            lanes: lanes_of(context),
+            listening: Listening::new(context.mode.sources),
             delay: out_of_order.saturating_add(context.producers.lag),
+            has_producers: upstream(plan, context.node).into_iter().any(emits),
             backlog_delay: plan.backlog_delay(context.node),
-            is_held: [false; 2],
-            silence_limit: FOREVER,
-            gap: None,
-            connected_since: None,
+            mode: context.mode,
+            front_interval: NEVER,
         }
     }
 
     pub fn idle(&self) -> i64 {
-        self.clocks[0].settings.idle
+        self.lanes[0].rules.idle
     }
 
-    /// Returns whether a lane belongs to the operator's own clock, rather than to that of a producer.
-    pub fn is_own(&self, lane: u32) -> bool {
-        self.lanes[lane as usize].clock == 0
-    }
-
-    /// Applies what a chunk says about its sources. [`KeyTimes::advance`] then applies its records.
-    pub fn begin(&mut self, chunk: &Chunk, history: Option<StreamHistory>) -> FleetChanges {
-        let reads = |source: u32| self.clocks[0].reads(source as usize);
-        let since = chunk.connected_since(reads);
-        self.is_held = [self.is_held[1], chunk.awaits_backlog(self.backlog_delay, reads)];
-        let mut changes = FleetChanges { is_stale: self.is_held == [true, false], outage_end: None };
-        if std::mem::replace(&mut self.connected_since, since) != since {
-            changes = FleetChanges { is_stale: true, outage_end: since.or(chunk.now) };
-        }
-        self.silence_limit = FOREVER;
-        match history {
-            Some(history) if !history.is_read() => self.silence_limit = history.end.saturating_sub(HOUR),
-            Some(history) if history.has_ended() => changes.is_stale |= self.follow_history(chunk, history),
-            _ => {}
-        }
+    /// Applies what a chunk says about its sources. Returns whether keys may be due other than by their [`Wakeup`].
+    pub fn advance(&mut self, chunk: &Chunk, reads_history: bool) -> bool {
+        let mut has_changed = self.listening.advance(chunk, &self.lanes[0].sources, self.mode);
         for lane in &mut self.lanes {
-            lane.began = self.clocks[lane.clock].fleets[lane.source].time();
-            lane.times.clear();
-        }
-        for clock in &mut self.clocks {
-            clock.mark(chunk);
-        }
-        changes
-    }
-
-    /// Carries the clocks over to the live sources when the history ends, and again at the first live record, across any gap.
-    /// Returns whether anything has changed.
-    fn follow_history(&mut self, chunk: &Chunk, history: StreamHistory) -> bool {
-        let mut has_changed = std::mem::replace(&mut self.gap, history.gap) != history.gap;
-        for clock in &mut self.clocks {
-            let has_started = clock.fleets[chunk.source as usize].present.has_started();
-            let first =
-                if has_started { None } else { chunk.key_times.as_ref().and_then(|all| all[clock.number].first()) };
-            if history.stage == HistoryStage::End {
-                clock.fleets.iter_mut().for_each(Fleet::end_history);
-            }
-            if history.stage == HistoryStage::End || first.is_some() {
-                let after_gap = history.gap.and(first);
-                clock.carry_over(after_gap.map(|first| chunk.now.map_or(first.time, |now| now.min(first.time))));
-                has_changed = true;
-            }
+            let is_held = |source| chunk.awaits_backlog(self.backlog_delay, |of| of == source);
+            has_changed |= lane.advance(&self.listening, reads_history, is_held);
         }
         has_changed
     }
 
-    /// Applies the records of a chunk. Returns whether other lanes count than before.
-    pub fn advance(&mut self, chunk: &Chunk, mut on_event: impl FnMut(KeyEvent)) -> bool {
-        for (index, lane) in (0..).zip(&mut self.lanes).filter(|(_, lane)| lane.source == chunk.source as usize) {
-            let on_update = |record, update| on_event(KeyEvent { record, lane: index, update });
-            self.clocks[lane.clock].advance(chunk, &mut lane.times, on_update);
+    /// Returns the source of a chunk's records. Those that are injected listen at the first.
+    pub fn source_of(&self, chunk: &Chunk, lane: usize) -> u32 {
+        let sources = &self.lanes[lane].sources;
+        if sources.contains(&chunk.source) && !self.listening.is_file { chunk.source } else { sources[0] }
+    }
+
+    /// Returns the delay of a key's watermark. An alarm that has not had the key may hold a command for it, and gets `idle`
+    /// for that.
+    #[inline]
+    fn delay_of(&self, key: &KeyTime) -> i64 {
+        let is_unheard = |index: usize| key.producers.get(index).is_none_or(|lane| !lane.clock.is_heard());
+        let awaited =
+            self.lanes[1..].iter().enumerate().filter(|(index, lane)| lane.has_commands && is_unheard(*index));
+        self.delay.saturating_add(awaited.map(|(_, lane)| lane.rules.idle).max().unwrap_or(0))
+    }
+
+    /// Returns the lanes of the producers that have had a key.
+    #[inline]
+    fn producers<'k>(&'k self, key: &'k KeyTime) -> impl Iterator<Item = (&'k LaneRules, &'k Lane)> {
+        self.lanes[1..].iter().zip(&key.producers).filter(|(_, lane)| lane.clock.is_heard())
+    }
+
+    /// Returns the watermark of a key by its own records.
+    #[inline]
+    pub fn watermark(&self, key: &KeyTime) -> i64 {
+        let own = self.lanes[0].time(&key.own, &self.listening);
+        if self.lanes.len() == 1 {
+            return own.saturating_sub(self.delay);
         }
-        if self.silence_limit != FOREVER {
-            for clock in &mut self.clocks {
-                clock.ignore_unstarted();
+        let reached = self.producers(key).map(|(rules, lane)| rules.reached(lane, &self.listening));
+        reached.fold(own, i64::min).saturating_sub(self.delay_of(key))
+    }
+
+    /// Returns the time up to which a key's results fire, without the delay.
+    fn reached_time(&self, key: &KeyTime) -> i64 {
+        let reached = self.producers(key).map(|(rules, lane)| rules.reached(lane, &self.listening));
+        reached.fold(self.lanes[0].reached(&key.own, &self.listening), i64::min)
+    }
+
+    /// Returns the watermark of a key by its clock.
+    #[inline]
+    pub fn reached(&self, key: &KeyTime) -> i64 {
+        self.reached_time(key).saturating_sub(self.delay_of(key))
+    }
+
+    /// Returns what a key waits for before it has [reached](KeyClocks::reached) a watermark, unless that is more than listening.
+    #[inline]
+    pub fn wakeup(&self, key: &KeyTime, watermark: i64) -> Option<Wakeup> {
+        let time = watermark.saturating_add(self.delay_of(key));
+        let mut lanes = std::iter::once((&self.lanes[0], &key.own)).chain(self.producers(key));
+        let (rules, lane) = lanes.find(|(rules, lane)| rules.reached(lane, &self.listening) < time)?;
+        rules.wakeup(lane, time, &self.listening)
+    }
+
+    /// Returns what a key waits for before its [`KeyClocks::silence_limit`] passes a deadline, unless that is more than listening.
+    pub fn silence_wakeup(&self, key: &KeyTime, deadline: i64, length: i64) -> Option<Wakeup> {
+        let clock = &key.own.clock;
+        let position = clock.silent_until(deadline, length).saturating_add(1);
+        if self.listening.position(clock.source) < position {
+            return Some(Wakeup { source: clock.source, position });
+        }
+        if self.has_producers { self.wakeup(key, deadline.saturating_add(1)) } else { None }
+    }
+
+    /// Returns the deadline before which the silences of a key have lasted for `length` of listening.
+    pub fn silence_limit(&self, key: &KeyTime, length: i64) -> i64 {
+        let clock = &key.own.clock;
+        if !clock.is_heard() || !self.lanes[0].clocks_run() || self.lanes[0].is_held(clock.source) {
+            return NEVER;
+        }
+        let limit = clock.silence_limit(length, &self.listening);
+        if self.has_producers { limit.min(self.reached(key)) } else { limit }
+    }
+
+    /// Returns the watermark of a key that reports at this moment, with a correct clock.
+    pub fn front_limit(&self) -> i64 {
+        let heard = self.lanes[0].sources.iter().map(|source| self.listening.heard(*source));
+        heard.min().unwrap_or(NEVER).saturating_sub(self.idle())
+    }
+
+    /// Returns the front of these keys, if a new one is due. One that has anything open comes with the deadline of its
+    /// next silence.
+    pub fn front<'k>(&mut self, now: i64, keys: impl Iterator<Item = (&'k KeyTime, Option<i64>)>) -> Option<Front> {
+        let own = &self.lanes[0];
+        let listening = own.sources.iter().filter(|source| self.listening.state(**source) != SourceState::Down);
+        let heard = listening.map(|source| self.listening.heard(*source)).min()?.min(now);
+        let interval = heard.div_euclid(FRONT_INTERVAL);
+        if self.listening.is_file || heard == NEVER || !own.clocks_run() || interval <= self.front_interval {
+            return None;
+        }
+        self.front_interval = interval;
+        let mut front = Front::up_to(heard.saturating_sub(self.idle()));
+        for (key, open) in keys {
+            let clock = &key.own.clock;
+            if clock.is_heard() && (open.is_some() || clock.quiet(&self.listening) < HOUR) {
+                let time = self.reached_time(key).min(open.unwrap_or(FOREVER));
+                front.add(now.saturating_sub(clock.now(&self.listening)), time);
             }
         }
-        for lane in &mut self.lanes {
-            let clock = &self.clocks[lane.clock];
-            // A producer without any source has stopped where it is.
-            let has_stopped = lane.clock > 0 && !clock.roles.contains(&SourceRole::Counted);
-            let holds = if !has_stopped && clock.roles[lane.source] != SourceRole::Counted {
-                HeldKeys::None
-            } else if clock.are_all_idle {
-                HeldKeys::Own
-            } else {
-                HeldKeys::All
-            };
-            lane.holds = [lane.holds[1], holds];
-            lane.last = clock.fleets[lane.source].time();
+        Some(front)
+    }
+
+    /// Returns the time of a key at the end of the input.
+    pub fn final_time(&self, key: &KeyTime, file: &FileTime) -> i64 {
+        let clock = &key.own.clock;
+        match clock.time {
+            NEVER | FOREVER => clock.time,
+            _ if self.listening.is_file => clock.now(&self.listening).max(file.end_of(clock)),
+            _ => clock.now(&self.listening),
         }
-        self.lanes.iter().any(|lane| lane.holds[0] != lane.holds[1])
-    }
-
-    /// Returns the watermark of a key that is on the fleet's time.
-    pub fn watermark(&self) -> i64 {
-        let presents = self.lanes.iter().filter(|lane| lane.counts(1)).map(|lane| lane.last.present);
-        match presents.min() {
-            Some(present) if present != NEVER && !self.is_held[1] => present.saturating_sub(self.delay),
-            _ => NEVER,
-        }
-    }
-
-    /// Returns a key's position at the source where it is furthest.
-    pub fn position(&self, key: u64) -> Option<KeyPosition> {
-        let positions = self.clocks[0].fleets.iter().filter_map(|fleet| fleet.position(key));
-        positions.filter(KeyPosition::is_heard).max_by_key(|position| position.time)
-    }
-
-    /// The number of series that a [`Wakeup`] can wait for.
-    pub fn series(&self) -> usize {
-        2 * self.lanes.len()
-    }
-
-    /// Returns the value of a series after the chunk.
-    pub fn value(&self, series: usize) -> i64 {
-        let FleetTime { present, ceiling } = self.lanes[series / 2].last;
-        [present, ceiling][series % 2]
     }
 }

@@ -29,6 +29,7 @@ pub(crate) struct OperatorOutput {
     can_pause: bool,
     pause: Cell<Option<Cut>>,
     has_emitted: Cell<bool>,
+    may_emit: Cell<bool>,
     is_continued: Cell<bool>,
     /// The results that have not left the operator yet.
     pub queue: RefCell<SliceQueue<()>>,
@@ -43,6 +44,7 @@ impl OperatorOutput {
             can_pause: shared.plan.key_clock(node).is_none(),
             pause: Cell::new(None),
             has_emitted: Cell::new(false),
+            may_emit: Cell::new(true),
             is_continued: Cell::new(false),
             queue: RefCell::new(SliceQueue::new(shared.slices.clone())),
         }
@@ -103,7 +105,15 @@ impl OperatorContext {
     /// Returns whether an operator with this many results should emit them.
     #[inline]
     pub fn should_emit(&self, results: usize) -> bool {
-        results / 2 >= self.output.rows()
+        results / 2 >= self.output.rows() && self.output.may_emit.get()
+    }
+
+    /// Applies an operator that must return all its results together.
+    pub(crate) fn at_once(&self, apply: impl FnOnce() -> Option<Rows>) -> Option<Rows> {
+        self.output.may_emit.set(false);
+        let rows = apply();
+        self.output.may_emit.set(true);
+        rows
     }
 
     /// Asks to be applied again to the same chunk, without rows. No further result may sort before `cut`.

@@ -381,6 +381,7 @@ fn supersedes(later: &Chunk, earlier: &Chunk) -> bool {
         && later.follows == earlier.follows
         && later.backlog_ends == earlier.backlog_ends
         && later.outages == earlier.outages
+        && later.listening == earlier.listening
         && later.history == earlier.history
         && !later.end
 }

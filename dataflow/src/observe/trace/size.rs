@@ -1,7 +1,7 @@
 //! Estimates the memory used by retained batches.
 
 use crate::batch::whole::{RawRow, Whole};
-use crate::batch::{Chunk, KeyTime, MixedSources, Rows};
+use crate::batch::{Chunk, MixedSources, Rows};
 use crate::column::Column;
 use rarog_plan::value::Value;
 use std::sync::Arc;
@@ -29,17 +29,15 @@ pub fn of_chunk(chunk: &Chunk, inputs: &[Option<Rows>]) -> usize {
         Whole::Typed { records, .. } => records.size(),
         Whole::Values(_) => 0,
     });
-    let key_times = chunk.key_times.iter().flat_map(|times| times.iter()).map(|times| times.capacity());
     size_of::<Chunk>()
         + 2 * VECTOR_OVERHEAD
         + of_vector(&chunk.idle)
         + of_vector(&chunk.follows)
-        + of_vector(&chunk.key_times)
+        + of_vector(&chunk.listening)
         + chunk.commands.as_ref().map_or(0, |commands| commands.len() * COMMAND_BYTES)
         + chunk.mixed.as_deref().map_or(0, of_mixed)
         + chunk.clocks.heap_size()
         + chunk.disorder.heap_size()
-        + key_times.sum::<usize>() * size_of::<KeyTime>()
         + chunk.records.as_ref().map_or(0, of_whole)
         + texts.chain(wholes).max().unwrap_or(0)
         + inputs.iter().map(|rows| size_of::<Rows>() + rows.as_ref().map_or(0, of_rows)).sum::<usize>()

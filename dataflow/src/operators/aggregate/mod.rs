@@ -22,12 +22,12 @@ use crate::column::{Column, Prim, from_values};
 use crate::interface::OperatorContext;
 use crate::interface::output::extra_weight;
 use crate::kernel::Kernel;
+use crate::operators::row_expr::RowEvaluator;
 use crate::state::heap_size::heap_size;
 use crate::state::key::partition_text;
 use crate::state::snapshot::{SnapshotError, SnapshotReader};
 use crate::state::sparse::{CompactionTrigger, SlotMapping};
 use accumulator::{Accumulators, Argument, Rank, SavedAccumulator};
-use crate::operators::row_expr::RowEvaluator;
 use held::HeldExpr;
 use rarog_plan::eval::interpreter::revision;
 use rarog_plan::plan::{

@@ -13,7 +13,7 @@ use crate::operators::window::rows::WindowRecord;
 use crate::state::gaps::Gaps;
 use crate::state::heap_size::heap_size;
 use crate::state::snapshot::SnapshotError;
-use crate::state::time::{FOREVER, NEVER, StepBack};
+use crate::state::time::{ClockStep, FOREVER, NEVER};
 use rarog_plan::eval::interpreter::RecordAccess;
 use rarog_plan::identity::Definition;
 use rarog_plan::plan::{Alarm, AlarmChecks, ColumnSources, Layout, Reach, Remember};
@@ -237,7 +237,7 @@ impl Checker {
         self.schedule(key);
     }
 
-    pub fn correct_clock(&self, key: &mut KeyChecks, step: StepBack) {
+    pub fn correct_clock(&self, key: &mut KeyChecks, step: ClockStep) {
         key.checked = step.corrected(key.checked);
         key.complete_at = step.corrected(key.complete_at);
         key.trail = self.calls.as_ref().zip(key.trail.take()).map(|(calls, trail)| calls.corrected(*trail, step));

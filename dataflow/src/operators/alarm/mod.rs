@@ -15,7 +15,7 @@ use super::window::rows::{ColumnAlignment, WindowColumns, WindowRecord, held_col
 use crate::batch::{Chunk, Rows, phase};
 use crate::clock::{EndOfHistory, Progress};
 use crate::column::Column;
-use crate::interface::{KeyEvaluator, Operator, OperatorContext};
+use crate::interface::{KeyEvaluator, Operator, OperatorContext, Postponement};
 use crate::kernel::Kernel;
 use crate::observe::alarms::AlarmCommand;
 use crate::observe::gauge::StateFootprint;
@@ -26,7 +26,7 @@ use crate::state::heap_size::{HeapSize, heap_size};
 use crate::state::key::{KeyColumns, KeySet, KeyTable, SavedKey};
 use crate::state::snapshot::{self, SnapshotError, SnapshotReader, SnapshotWriter};
 use crate::state::spill::KeyFacts;
-use crate::state::time::{FOREVER, NEVER, StepBack};
+use crate::state::time::{ClockStep, FOREVER, NEVER};
 use checks::{Checker, KeyChecks, SavedChecks};
 use commands::{CommandReader, CommandRows, KeyCommand};
 use rarog_columns::key_hash::hash_values;
@@ -207,6 +207,7 @@ impl Alarms {
                 ttl,
                 history_end: past_end(None, context),
                 gaps: Gaps::default(),
+                silence_until: context.plan().key_clock(context.node).map(|_| NEVER),
             },
             keys: AlarmKeys {
                 table: KeyTable::default(),
@@ -224,11 +225,13 @@ impl Alarms {
         let Alarms { keys, times, .. } = self;
         keys.last_event = keys.last_event.max(if progress.highest == FOREVER { NEVER } else { progress.highest });
         let history_end = progress.history_end.or(times.history_end);
-        if times.history_end == history_end && times.gaps == *progress.gaps {
+        let has_lasted = std::mem::replace(&mut times.silence_until, progress.silence_until) < progress.silence_until
+            && times.silent.is_some();
+        if times.history_end == history_end && times.gaps == *progress.gaps && !has_lasted {
             return;
         }
         // Timers are queued under a lower bound, so only those that come earlier need a new entry.
-        let may_be_earlier = times.history_end != history_end || times.gaps.shrink_in(progress.gaps);
+        let may_be_earlier = has_lasted || times.history_end != history_end || times.gaps.shrink_in(progress.gaps);
         times.history_end = history_end;
         times.gaps.clone_from(progress.gaps);
         if may_be_earlier {
@@ -478,15 +481,24 @@ impl Operator for Alarms {
         self.keys.last_event = watermark;
     }
 
-    fn revisit(&mut self, from: i64, to: i64) -> bool {
+    fn next_silence(&self) -> Option<i64> {
+        self.keys.slots.iter().filter_map(|key| key.alarm.next_silence(&self.times)).min()
+    }
+
+    fn postpone_silence(&mut self, postponement: Postponement) {
+        if self.times.silent.is_some() {
+            self.update_keys(|key| key.alarm.postpone_silence(postponement));
+        }
+    }
+
+    fn revisit(&mut self, from: i64, to: i64) {
         self.update_keys(|key| {
             key.alarm.now = key.alarm.now.min(to.max(key.alarm.last_record.unwrap_or(NEVER)));
             key.emitted = key.emitted.max((from, 0));
         });
-        true
     }
 
-    fn correct_clock(&mut self, step: StepBack) -> bool {
+    fn correct_clock(&mut self, step: ClockStep) -> bool {
         self.keys.last_event = step.corrected(self.keys.last_event);
         if let Some(checker) = &self.checker {
             for checks in self.keys.slots.iter_mut().filter_map(|key| key.checks.as_mut()) {

@@ -10,10 +10,11 @@
 //! Shelving is independent of these states.
 
 use crate::clock::EndOfHistory;
+use crate::interface::Postponement;
 use crate::observe::alarms::{AlarmAction, AlarmCause, AlarmChange, AlarmState, CommandOutcome, ListedAlarm};
 use crate::state::gaps::Gaps;
 use crate::state::heap_size::heap_size;
-use crate::state::time::{NEVER, StepBack};
+use crate::state::time::{ClockStep, NEVER};
 use rarog_plan::value::Value;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -30,6 +31,8 @@ pub struct AlarmTimes {
     /// `None` while history is still being read.
     pub history_end: Option<EndOfHistory>,
     pub gaps: Gaps,
+    /// See [`Progress::silence_until`](crate::clock::Progress::silence_until).
+    pub silence_until: Option<i64>,
 }
 
 impl AlarmTimes {
@@ -51,7 +54,10 @@ impl AlarmTimes {
 
     #[inline]
     fn silence_end(&self, last_record: Option<i64>) -> Option<i64> {
-        self.gaps.silence_deadline(last_record?, self.silent?)
+        match self.silence_until {
+            None => self.gaps.silence_deadline(last_record?, self.silent?),
+            Some(until) => self.gaps.listened_deadline(last_record?, self.silent?).filter(|end| *end < until),
+        }
     }
 }
 
@@ -213,8 +219,26 @@ impl KeyAlarm {
         next.map(|(time, timer)| (time.max(self.now), timer))
     }
 
+    /// See [`Operator::next_silence`](crate::interface::Operator::next_silence).
+    pub fn next_silence(&self, times: &AlarmTimes) -> Option<i64> {
+        if self.shelving.is_some() || self.active().is_some() {
+            return None;
+        }
+        Some(times.gaps.listened_deadline(self.last_record?, times.silent?)?.max(self.now))
+    }
+
+    pub fn postpone_silence(&mut self, postponement: Postponement) {
+        let Some(last) = &mut self.last_record else { return };
+        match postponement {
+            // Only a postponement takes it beyond the key's time.
+            Postponement::From(time) if *last <= self.now => *last = time.max(*last),
+            Postponement::From(_) => {}
+            Postponement::By(skipped) => *last = last.saturating_add(skipped),
+        }
+    }
+
     /// Moves its timers to a corrected clock. The time at which it was raised stays as it was reported.
-    pub fn correct_clock(&mut self, step: StepBack) {
+    pub fn correct_clock(&mut self, step: ClockStep) {
         self.now = step.corrected(self.now);
         self.last_record = self.last_record.map(|time| step.corrected(time));
         self.true_since = self.true_since.map(|time| step.corrected(time));
@@ -291,7 +315,7 @@ impl KeyAlarm {
         at: AlarmMoment,
         times: &AlarmTimes,
     ) -> Option<AlarmEvent> {
-        self.last_record = Some(at.time);
+        self.last_record = self.last_record.max(Some(at.time));
         self.decide(when, clears, at, times)
     }
 

@@ -19,7 +19,7 @@ use crate::state::expiring_keys::{self, ExpiringKeys, SavedExpiringKey};
 use crate::state::heap_size::heap_size;
 use crate::state::key::{KeyColumns, KeyEntry, KeyTable, prefetch_texts};
 use crate::state::snapshot::{self, SnapshotError, SnapshotReader, SnapshotWriter};
-use crate::state::time::StepBack;
+use crate::state::time::ClockStep;
 use lagged::LaggedItems;
 use moved::MovingRecord;
 use rarog_columns::cpu::prefetch_all;
@@ -360,7 +360,7 @@ impl Operator for Remember {
         self.values.due()
     }
 
-    fn correct_clock(&mut self, step: StepBack) -> bool {
+    fn correct_clock(&mut self, step: ClockStep) -> bool {
         for state in self.values.correct_clock(step) {
             if let Some((calls, trail)) = self.trailing.as_ref().zip(state.trail.take()) {
                 state.trail = Some(calls.corrected(*trail, step));

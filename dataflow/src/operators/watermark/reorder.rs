@@ -41,7 +41,9 @@ impl Reorder {
             // Only keyed operators get row numbers. An unkeyed one sees all rows, so it counts them itself.
             let RowTag { number, origin } = rows.tag(row);
             let number = if self.is_keyed { number.into() } else { earlier };
-            let place = RecordPlace { order: index << 32 | number, origin };
+            // A record that its key's clock has held has no number, and precedes the one that releases it.
+            let follows_timers = rows.pos[row] != index << phase::BITS | phase::TIMER;
+            let place = RecordPlace { order: index << 32 | u64::from(follows_timers) << 31 | number, origin };
             let cause = context.cause(chunk, rows, row);
             self.waiting.hold(
                 rows,

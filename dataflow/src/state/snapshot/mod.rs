@@ -36,7 +36,7 @@ use std::borrow::Cow;
 use std::collections::HashSet;
 
 /// The version of the state that operators write and read. Earlier ones are converted in `migrate`.
-pub const STATE_VERSION: u32 = 6;
+pub const STATE_VERSION: u32 = 7;
 
 /// Takes one entry of an earlier version from the front of the input, and appends it in the current version.
 pub(crate) type EntryConversion<'c> = dyn Fn(&mut &[u8], &mut Vec<u8>) -> Result<(), SnapshotError> + 'c;
@@ -60,8 +60,6 @@ pub struct SnapshotWriter {
     changes: Option<u64>,
     /// The oldest snapshot needed to restore this one, or `None` if it is self-contained.
     since: Option<u64>,
-    /// This peer's index, and the number of peers that share the bins.
-    peer: (usize, usize),
     /// Whether all state that no snapshot contains yet must be written.
     must_be_complete: bool,
     /// Whether state was left for later snapshots.
@@ -104,7 +102,6 @@ impl SnapshotWriter {
             entry_ids: HashSet::new(),
             changes: None,
             since: None,
-            peer: (0, 1),
             must_be_complete: false,
             is_partial: false,
             is_for_replay: false,
@@ -141,17 +138,6 @@ impl SnapshotWriter {
     /// Marks the snapshot as partial: it omits state that no snapshot contains yet, and that later ones will.
     pub fn mark_partial(&mut self) {
         self.is_partial = true;
-    }
-
-    /// Sets the index of this peer and the number of peers.
-    pub fn at_peer(self, peer: (usize, usize)) -> SnapshotWriter {
-        SnapshotWriter { peer, ..self }
-    }
-
-    /// Returns whether this peer owns the bin of a key. Of state that every peer holds, a peer writes only its own
-    /// bins.
-    pub fn has_bin_of(&self, hash: u64) -> bool {
-        peer(bin(hash), self.peer.1) == self.peer.0
     }
 
     /// Creates a writer that only measures the serialized size, without buffering anything.
@@ -464,7 +450,7 @@ impl<'s> SnapshotReader<'s> {
         &self,
         mut take: impl FnMut(T) -> Result<(), SnapshotError>,
     ) -> Result<(), SnapshotError> {
-        self.read(false, |bytes, _| take(bytes::take(bytes)?))
+        self.read(false, |bytes| take(bytes::take(bytes)?))
     }
 
     /// Like [`SnapshotReader::each`], for a callback that takes the entry from the front of its argument.
@@ -472,42 +458,35 @@ impl<'s> SnapshotReader<'s> {
         &self,
         mut take: impl FnMut(&mut &[u8]) -> Result<(), SnapshotError>,
     ) -> Result<(), SnapshotError> {
-        self.read(self.reads_all_bins, |bytes, _| take(bytes))
-    }
-
-    /// Deserializes every entry in all bins, and tells the callback whether this peer owns the bin.
-    pub fn each_of_all<T: DeserializeOwned>(
-        &self,
-        mut take: impl FnMut(T, bool) -> Result<(), SnapshotError>,
-    ) -> Result<(), SnapshotError> {
-        self.read(true, |bytes, is_own| take(bytes::take(bytes)?, is_own))
+        self.read(self.reads_all_bins, &mut take)
     }
 
     fn read(
         &self,
         reads_all_bins: bool,
-        mut take: impl FnMut(&mut &[u8], bool) -> Result<(), SnapshotError>,
+        mut take: impl FnMut(&mut &[u8]) -> Result<(), SnapshotError>,
     ) -> Result<(), SnapshotError> {
-        let is_own = |bin: u8| peer(bin, self.peers) == self.peer;
-        for piece in self.spilled.overflow(|bin| reads_all_bins || is_own(bin)) {
-            let (bin, bytes) = piece.map_err(|error| SnapshotError::Unreadable(error.to_string()))?;
+        let is_read = |bin: u8| reads_all_bins || peer(bin, self.peers) == self.peer;
+        for piece in self.spilled.overflow(is_read) {
+            let (_, bytes) = piece.map_err(|error| SnapshotError::Unreadable(error.to_string()))?;
             let bytes = self.converted(bytes.into())?;
             let mut rest = &bytes[..];
             while !rest.is_empty() {
-                take(&mut rest, is_own(bin))?;
+                take(&mut rest)?;
             }
         }
         for (&bin, bytes) in &self.state.bins {
-            let is_own = is_own(bin);
-            if !is_own && !reads_all_bins {
+            if !is_read(bin) {
                 continue;
             }
             if self.is_incremental {
                 let mut rest = &bytes[..];
                 while !rest.is_empty() {
                     let (_, entry, after) = changes::read(rest)?;
-                    if let Some(entry) = entry {
-                        take(&mut &self.converted(entry.into())?[..], is_own)?;
+                    if let Some(entry) = entry
+                        && let entry @ [_, ..] = &self.converted(entry.into())?[..]
+                    {
+                        take(&mut { entry })?;
                     }
                     rest = after;
                 }
@@ -515,7 +494,7 @@ impl<'s> SnapshotReader<'s> {
                 let bytes = self.converted(bytes.into())?;
                 let mut rest = &bytes[..];
                 while !rest.is_empty() {
-                    take(&mut rest, is_own)?;
+                    take(&mut rest)?;
                 }
             }
         }

@@ -31,14 +31,10 @@ impl Op {
 }
 
 impl Plan {
-    /// Returns whether an absence depends on the clock of `source` in a live run with `sources` sources. With per-key clocks,
-    /// a command for a silent key is one: it applies when the silence has reached its time.
+    /// Returns whether an absence depends on the clock of `source` in a live run with `sources` sources.
     pub fn feeds_absence(&self, source: u32, sources: usize) -> bool {
-        let has_commands = |node: &Node| matches!(&node.op, Op::Alarm(alarm) if alarm.commands.is_some());
-        let absences = (0..)
-            .zip(&self.nodes)
-            .filter(|(id, node)| node.op.detects_absence() || has_commands(node) && self.key_clock(*id).is_some());
-        let terms = absences.flat_map(|(_, node)| &self.streams[node.stream as usize].clock);
+        let absences = self.nodes.iter().filter(|node| node.op.detects_absence());
+        let terms = absences.flat_map(|node| &self.streams[node.stream as usize].clock);
         terms.map(|term| self.sources_of(term.input, sources)).any(|named| named.is_empty() || named.contains(&source))
     }
 

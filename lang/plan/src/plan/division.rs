@@ -56,8 +56,7 @@ impl Plan {
     pub fn partitioned_field(&self, node: NodeId) -> Option<&Arc<str>> {
         self.subscriptions.iter().find(|of| of.partitioned_by.is_some())?;
         let is_by_key = matches!(self.nodes[node as usize].op.properties().distribution, Distribution::ByKey(_));
-        // The clock of a key depends on the records of the others.
-        if !is_by_key || self.key_clock(node).is_some() {
+        if !is_by_key {
             return None;
         }
         let inputs = self.upstream_inputs(node);
@@ -76,7 +75,12 @@ impl Plan {
         let has_same_units =
             events.len() == 1 || feeding.iter().all(|read| events.iter().all(|event| is_read_as(read, event)));
         let is_declared = feeding.iter().all(|of| of.partitioned_by.as_ref() == Some(field));
-        (is_declared && has_same_units && self.is_keyed_by(node, field)).then_some(field)
+        let is_field = |(input, column): &(u32, u32)| {
+            self.layouts[self.inputs[*input as usize].layout as usize].columns[*column as usize].name == *field
+        };
+        let has_clock_in_unit =
+            self.key_clock(node).is_none_or(|(clock, _)| self.key_clocks[clock].columns.iter().all(is_field));
+        (is_declared && has_same_units && has_clock_in_unit && self.is_keyed_by(node, field)).then_some(field)
     }
 
     fn upstream_inputs(&self, node: NodeId) -> Vec<&Input> {

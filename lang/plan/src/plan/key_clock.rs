@@ -20,7 +20,7 @@ pub struct KeyClockOperator {
     pub key: Vec<Expr>,
     /// How far a key's watermark lags its clock, in ns.
     pub out_of_order: i64,
-    /// Idle time in ns after which a key's clock advances without records.
+    /// How much further a key's clock must be than its time, in ns, to fire the same.
     pub idle: i64,
 }
 

@@ -94,6 +94,8 @@ pub(super) struct Chain<'c, 'a> {
     pub late_source: Option<Span>,
     /// Whether the stream corrects its results (`.allowed_lateness`).
     pub corrects: bool,
+    /// Whether its results have a `_revision`. Those of a key with its own clock are corrected too.
+    pub revises: bool,
     /// The [`MATCH_BOUNDS`] that the chain reads, each with the index of the last operator that reads it.
     bounds: Vec<(&'static str, usize)>,
     pub given: HashSet<Arc<str>>,
@@ -231,6 +233,7 @@ impl<'c, 'a> Chain<'c, 'a> {
             late: None,
             late_source: None,
             corrects: ast.ops.iter().any(|op| matches!(op, AstOp::Call(name, _) if &*name.name == "allowed_lateness")),
+            revises: false,
             bounds: super::record::mentions::last_mentions(&ast.ops, &MATCH_BOUNDS),
             given: HashSet::new(),
             at: 0,
@@ -512,20 +515,20 @@ impl<'c, 'a> Chain<'c, 'a> {
     /// Returns the `_revision` column to append to records derived from correctable window results, unless the program
     /// defines that field itself.
     pub(super) fn revision(&self, shape: &RecordShape) -> Option<(ColumnDef, Expr)> {
-        let appended = self.window.is_some() && self.corrects && !shape.fields.contains_key(REVISION);
+        let appended = self.window.is_some() && self.revises && !shape.fields.contains_key(REVISION);
         appended.then(|| (column(REVISION.into(), Type::Int), Expr::Revision))
     }
 
     /// Replaces the current record. Its aliases go out of scope.
     pub(super) fn replace(&mut self, node: NodeId, mut shape: RecordShape, event: Option<Arc<str>>) {
-        if self.window.is_some() && self.corrects && !shape.open {
+        if self.window.is_some() && self.revises && !shape.open {
             shape.fields.entry(REVISION.into()).or_insert(Type::Int);
         }
         let mut replaced = std::mem::take(&mut self.record.replaced);
         replaced.append(&mut self.record.names);
         replaced.extend(self.record.matched.iter().flat_map(|matched| matched.names()));
         let windowed = self.record.windowed;
-        let revised = self.corrects && self.record.revised;
+        let revised = (self.corrects || self.revises) && self.record.revised;
         let matches = self.record.derives_from_match();
         self.record = StreamRecord { replaced, windowed, event, matches, revised, ..StreamRecord::new(node, shape) };
     }

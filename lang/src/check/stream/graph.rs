@@ -36,6 +36,8 @@ pub(super) enum LayoutKind {
 #[derive(Clone, Debug, Default)]
 pub(super) struct Graph {
     pub nodes: Vec<Node>,
+    /// The streams that have `.watermark(per:)`.
+    pub streams_with_key_clocks: Vec<StreamId>,
     pub layouts: Vec<Layout>,
     pub(super) kinds: Vec<LayoutKind>,
     /// Maps column names to indices, for each layout.

@@ -7,7 +7,9 @@
 //! A key is identified by the input columns that it is copied from. An operator uses the key's clock if its own key has
 //! the same origin, and so do the operators downstream of it.
 
+use super::chain::Chain;
 use super::graph::Graph;
+use crate::ast::AstOp;
 use crate::check::expression::Expressions;
 use crate::diagnostic::Diagnostic;
 use crate::explain::IDLE_NS;
@@ -29,6 +31,29 @@ pub(super) struct KeyClause {
     pub span: Span,
     /// `idle:`, ns.
     pub idle: Option<i64>,
+}
+
+impl Chain<'_, '_> {
+    /// Returns whether the stream has `per:`, or its current records come from one that has.
+    pub(super) fn has_key_clocks(&self) -> bool {
+        let is_per = |op: &AstOp| {
+            matches!(op, AstOp::Call(word, args)
+                if &*word.name == "watermark" && args.iter().flat_map(|arg| &arg.name).any(|name| &*name.name == "per"))
+        };
+        let streams = &self.graph.streams_with_key_clocks;
+        let mut open = if streams.is_empty() { Vec::new() } else { vec![self.record.node] };
+        let mut seen = BTreeSet::new();
+        while let Some(id) = open.pop() {
+            let node = &self.graph.nodes[id as usize];
+            if seen.insert(id) && !matches!(node.op, Op::Input(_) | Op::Table(_)) {
+                if streams.contains(&node.stream) {
+                    return true;
+                }
+                open.extend(node.record_inputs());
+            }
+        }
+        self.ast.ops.iter().any(is_per)
+    }
 }
 
 /// The input columns that a value is copied from.
@@ -62,6 +87,8 @@ pub(super) fn key_clocks(
     }
     // For each node, the streams whose `per:` clauses apply to its records.
     let mut followed: Vec<BTreeSet<StreamId>> = Vec::with_capacity(graph.nodes.len());
+    // For each node, whether its records come through an operator with per-key clocks.
+    let mut is_clocked: Vec<bool> = Vec::with_capacity(graph.nodes.len());
     for (id, node) in (0..).zip(&graph.nodes) {
         let own = keys.contains_key(&node.stream) && !matches!(node.op, Op::Input(_));
         let clauses_of_node: BTreeSet<StreamId> = if matches!(node.op, Op::Table(_)) {
@@ -72,6 +99,7 @@ pub(super) fn key_clocks(
             let inputs = if matches!(node.op, Op::Alarm(_)) { node.record_inputs() } else { &node.inputs };
             inputs.iter().flat_map(|input| followed[*input as usize].clone()).collect()
         };
+        let mut has_clocks = node.record_inputs().iter().any(|input| is_clocked[*input as usize]);
         if node.op.uses_watermark()
             && node.op.properties().time != TimeDependence::Versions
             && let Some(first) = clauses_of_node.first().map(|stream| &clauses[stream])
@@ -79,6 +107,7 @@ pub(super) fn key_clocks(
             let wanted: Vec<&Origins> = clauses_of_node.iter().map(|stream| &keys[stream]).collect();
             match graph.key_from(id, &wanted) {
                 Some((columns, key)) => {
+                    has_clocks = true;
                     let delays = streams[node.stream as usize].clock.iter().map(|term| term.delay);
                     let out_of_order = delays.max().unwrap_or(0);
                     let idle = first.idle.unwrap_or(IDLE_NS);
@@ -89,10 +118,13 @@ pub(super) fn key_clocks(
                         None => clocks.push(KeyClock { columns, operators: vec![operator] }),
                     }
                 }
+                // It waits for the keys of that operator.
+                None if has_clocks && !own && node.op.has_late_records() => {}
                 None => expressions.report(missing_key(&node.op, own, first, &streams[node.stream as usize])),
             }
         }
         followed.push(clauses_of_node);
+        is_clocked.push(has_clocks && !matches!(node.op, Op::Table(_)));
     }
     // The overlap with a history is per key, even if no operator uses the clock.
     for origins in keys.into_values().filter(|_| has_history) {

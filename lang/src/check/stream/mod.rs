@@ -290,6 +290,7 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
         chain.walk();
         let Chain { record, out_of_order, idle, per, subscriptions, clock, has_output, late, has_unknown_ops, .. } =
             chain;
+        self.graph.streams_with_key_clocks.extend(per.as_ref().map(|_| stream));
         self.key_clauses.extend(per.map(|per| (stream, per)));
         self.subscribe(ast, subscriptions, idle, &clock);
         let only_filters =
@@ -425,7 +426,7 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
         let has_history = self.subscriptions.iter().any(|subscription| subscription.history.is_some());
         let key_clocks = key_clocks(&self.graph, &self.streams, &self.key_clauses, has_history, &mut self.expressions);
         table::lookup::set_waits(&mut self.graph, &self.streams, &key_clocks);
-        window::rollups::warn(&self.graph, &self.streams, &key_clocks, &mut self.expressions);
+        window::rollups::warn(&self.graph, &self.streams, &mut self.expressions);
         source::history::warn_of_enrich(&self.graph, &self.streams, &self.subscriptions, &mut self.expressions);
         table::row_versions::check_arrival(&self.asts, &self.subscriptions, &mut self.expressions);
         table::row_versions::warn_on_version_as_value(

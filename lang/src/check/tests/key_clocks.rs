@@ -77,7 +77,11 @@ fn missing_key_is_reported() {
             "E0512",
             "is computed",
         ),
-        (format!("{first}stream T = S {COUNTED} .emit(n)"), "W0505", "the window of T has a single watermark"),
+        (
+            format!("stream S = A .watermark(per: k)\nstream T = S {COUNTED} .emit(n)"),
+            "W0505",
+            "the window of T has a single watermark",
+        ),
         (format!("{first}stream T = S .distinct(n, within: 1m) .emit(n)"), "W0505", "the distinct of T"),
     ] {
         let found = compiled(&text).diagnostics;

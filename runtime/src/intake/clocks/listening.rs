@@ -64,6 +64,7 @@ impl SourceClocks {
             return;
         }
         let own = &mut self.endpoints[endpoint];
+        own.offsets_asked = confirmed;
         let active = own.sources.iter().map(|source| self.sources[*source].last);
         own.heard = active.chain(confirmed).fold(own.heard, Instant::max);
         let is_owed = now.saturating_duration_since(own.heard) >= QUIET;
@@ -113,6 +114,8 @@ impl SourceClocks {
         let needs_answer =
             |source: &SourceClock, answered: Instant| match now.checked_duration_since(source.idle_since()) {
                 _ if now - endpoint.heard >= QUIET => true,
+                // A busy source has quiet keys.
+                _ if self.has_key_clocks && now - ping.sent >= QUIET.min(source.idle_after / 4) => true,
                 _ if source.latest_timing == Timing::Arrival => false,
                 Some(silence) => ping.sent < source.idle_since() || now - answered >= tick_interval(silence) / 2,
                 None => false,

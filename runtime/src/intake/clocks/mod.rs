@@ -9,6 +9,7 @@
 //!
 //! Invariant: a source with input is reported as active, so a watermark may lag behind the definition but not run ahead.
 
+mod listened;
 mod listening;
 mod outages;
 mod source;
@@ -93,6 +94,8 @@ struct EndpointClock {
     /// When a delivery or the answer to a ping was last noticed.
     heard: Instant,
     ping: Option<LatestPing>,
+    /// When its server was asked for the end offsets that it has reported.
+    offsets_asked: Option<Instant>,
     /// Set if its server is asked for answers.
     owed: Option<OwedAnswer>,
     /// Until when its senders may still be returning from an outage.
@@ -120,8 +123,7 @@ pub struct SourceClocks {
     last_chunk: Instant,
     /// The wall-clock time at which this run began, in ns.
     resumed_at: i64,
-    /// [`TRANSIT`], except with per-key clocks, which add the idle time back by themselves.
-    transit: Duration,
+    has_key_clocks: bool,
 }
 
 impl SourceClocks {
@@ -145,7 +147,7 @@ impl SourceClocks {
             last: None,
             last_chunk: now,
             resumed_at: 0,
-            transit: if plan.key_clocks.is_empty() { TRANSIT } else { Duration::MAX },
+            has_key_clocks: plan.key_clocks.iter().any(|clock| !clock.operators.is_empty()),
         }
     }
 
@@ -159,6 +161,7 @@ impl SourceClocks {
                 last_delivery: self.last_chunk,
                 heard: self.last_chunk,
                 ping: None,
+                offsets_asked: None,
                 owed: None,
                 senders_back: None,
                 polled: None,
@@ -167,6 +170,7 @@ impl SourceClocks {
                 let source = &mut self.sources[route.source as usize];
                 source.endpoint = Some(endpoint);
                 source.reader = if route.is_history { Reader::History } else { Reader::Live };
+                source.listened.is_file = route.is_history;
                 source.subscription = route.subscriptions.first().copied();
             }
         }
@@ -177,11 +181,11 @@ impl SourceClocks {
         match source.reader {
             _ if source.undecoded > 0 => Activity::Active,
             Reader::History => Activity::Active,
-            Reader::Ended if self.graph.is_endless => Activity::Silent(source.idle_progress(now, self.transit)),
+            Reader::Ended if self.graph.is_endless => Activity::Silent(source.idle_progress(now)),
             Reader::Ended | Reader::Remote => Activity::Absent,
             Reader::Live | Reader::Injected => {
                 let may_lag = self.hold == Some(Hold::StateLimit) || self.graph.polled.contains(&(index as u32));
-                source.activity(now, self.hold, may_lag, self.transit)
+                source.activity(now, self.hold, may_lag)
             }
         }
     }
@@ -215,6 +219,7 @@ impl SourceClocks {
                 state: source.state(now, self.hold),
                 front: source.front.or_else(of_endpoint).unwrap_or(NEVER),
                 backlog_end: None,
+                listened: (self.has_key_clocks && !source.reader.is_remote()).then(|| self.listened(source)),
                 outage: if source.reader.is_remote() {
                     None
                 } else {
@@ -364,6 +369,7 @@ impl SourceClocks {
     pub fn decoded(&mut self, source: u32, chunk: u64, timing: Option<Timing>) {
         let Some(source) = self.sources.get_mut(source as usize) else { return };
         source.undecoded = source.undecoded.saturating_sub(1);
+        source.listened.decoded += 1;
         if let Some(timing) = timing
             && chunk >= source.latest_chunk
         {
@@ -551,7 +557,9 @@ impl SourceClocks {
         };
         let silences = self.sources.iter().filter(|source| self.by_event_time && can_run_on(source));
         let silences = silences.map(|source| {
-            let since = if source.latest_timing == Timing::Arrival { source.last } else { source.idle_since() };
+            let is_running =
+                source.latest_timing == Timing::Arrival || self.has_key_clocks && !self.listened(source).is_file;
+            let since = if is_running { source.last } else { source.idle_since() };
             let due = match now.checked_duration_since(since) {
                 // The source has just become idle, so the watermark can advance without it.
                 _ if self.last_chunk < since => since,

@@ -1,7 +1,8 @@
 //! What is known about one source, and what that says about its state and its silence.
 
-use super::Hold;
+use super::listened::ListenedTime;
 use super::outages::Link;
+use super::{Hold, TRANSIT};
 use crate::order::{Activity, UnitState};
 use crate::wiring::DEFAULT_IDLE;
 use rarog_connectors::connector::Backlog;
@@ -103,6 +104,7 @@ pub struct SourceClock {
     pub subscription: Option<u32>,
     /// For how long its session has delivered only other topics.
     pub passed_over: Duration,
+    pub listened: ListenedTime,
 }
 
 impl SourceClock {
@@ -130,6 +132,7 @@ impl SourceClock {
             endpoint: None,
             subscription: None,
             passed_over: Duration::ZERO,
+            listened: ListenedTime::default(),
         }
     }
 
@@ -166,7 +169,7 @@ impl SourceClock {
     }
 
     /// Returns the activity of a live source without undecoded input. If it `may_lag`, it can be idle while it is behind.
-    pub fn activity(&self, now: Instant, hold: Option<Hold>, may_lag: bool, transit: Duration) -> Activity {
+    pub fn activity(&self, now: Instant, hold: Option<Hold>, may_lag: bool) -> Activity {
         // A record without a timestamp is never late.
         let is_untimed = self.is_by_arrival() && !self.units.is_some_and(UnitState::is_behind);
         if self.state(now, hold).is_behind() && !may_lag && !is_untimed {
@@ -184,7 +187,7 @@ impl SourceClock {
         } else if listened < self.idle_since() {
             Activity::Active
         } else if self.is_silent(listened, hold) {
-            Activity::Silent(self.idle_progress(listened, transit))
+            Activity::Silent(self.idle_progress(listened))
         } else if is_connected && !may_lag {
             // Downstream readers of its windows keep waiting for them.
             Activity::Silent(Duration::ZERO)
@@ -211,11 +214,11 @@ impl SourceClock {
     }
 
     /// Returns how far the clock of an idle source has advanced.
-    pub fn idle_progress(&self, now: Instant, transit: Duration) -> Duration {
+    pub fn idle_progress(&self, now: Instant) -> Duration {
         let Some((before, read)) = self.caught_up() else { return now.saturating_duration_since(self.idle_since()) };
         let silence = |at: Instant| before + at.saturating_duration_since(self.last);
         let missed = if silence(read) >= self.idle_after { silence(read) } else { Duration::ZERO };
-        silence(now).saturating_sub(self.idle_after).max(missed.saturating_sub(transit))
+        silence(now).saturating_sub(self.idle_after).max(missed.saturating_sub(TRANSIT))
     }
 
     /// Returns whether the source has been idle long enough to assume that no older records are pending.

@@ -34,6 +34,7 @@ impl SourceClocks {
             owed: None,
             senders_back: None,
             polled: None,
+            offsets_asked: None,
         });
     }
 

@@ -232,8 +232,15 @@ impl ModelMember {
 }
 
 fn request(content: RequestContent, state: UnitState, front: i64) -> SequencerInput {
-    let report =
-        SourceReport { activity: Activity::Active, clock: None, state, front, backlog_end: None, outage: None };
+    let report = SourceReport {
+        activity: Activity::Active,
+        clock: None,
+        state,
+        front,
+        backlog_end: None,
+        outage: None,
+        listened: None,
+    };
     SequencerInput::Request(ChunkRequest { content, reports: vec![Some(report)], is_loading: false })
 }
 

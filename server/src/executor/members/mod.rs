@@ -27,7 +27,7 @@ use std::time::Duration;
 use tokio::time::timeout;
 
 /// Changes with any message between members. Plans and operator states are covered by the release version.
-const WIRE_VERSION: u32 = 9;
+const WIRE_VERSION: u32 = 10;
 /// How long connecting and the answer to a [`LinkHello`] may take.
 const CONNECT_LIMIT: Duration = Duration::from_millis(1500);
 

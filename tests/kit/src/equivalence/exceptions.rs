@@ -2,7 +2,7 @@
 //! results. Each is named by a quotation from that page.
 
 use super::features::Property;
-use super::fleet::{ClockFault, ClockFaultKind};
+use super::fleet::ClockFaultKind;
 use super::input::{Record, RecordKind};
 use super::schedule::{Disturbance, DisturbanceKind, NetworkFault, Shutdown};
 use super::{Case, Connector, KEYS};
@@ -25,7 +25,7 @@ impl Case {
         if self.disturbances.iter().any(|disturbance| self.is_overdue(disturbance)) {
             return Some("a connector was down for longer than `idle` while another delivered");
         }
-        if self.has_outage() && !self.has_key_clocks() && self.stages.iter().any(|stage| stage.feature.has("silent:")) {
+        if self.has_outage() && self.stages.iter().any(|stage| stage.feature.has("silent:")) {
             return Some("A sender that seems silent may have been cut off");
         }
         if self.fleet.is_some() {
@@ -54,15 +54,12 @@ impl Case {
     }
 
     fn leap_exception(&self) -> Option<&'static str> {
-        let fault = self.clock_fault()?;
-        match fault.kind {
-            ClockFaultKind::Outlier(by) | ClockFaultKind::Step(by) if by > 0 => {
-                Some("Only the wall clock shows that this is not a pause")
+        match self.clock_fault()?.kind {
+            _ if self.has_end() => None,
+            ClockFaultKind::Outlier(_) | ClockFaultKind::Step(_) => {
+                Some("Only a live run can compare it with the wall clock")
             }
-            ClockFaultKind::Backlog(_) if self.has_stale_present(fault) => {
-                Some("A live run also measures that silence by the wall clock")
-            }
-            _ => None,
+            ClockFaultKind::Backlog(_) => Some("A live run also fires by the clock of a device that is offline"),
         }
     }
 
@@ -76,13 +73,6 @@ impl Case {
             (self.has_gap, "voids conclusions from missing events"),
             (has_idle_key, "a device that is behind sends nothing for `idle` after a history"),
         ])
-    }
-
-    /// Returns whether the last record before a backlog is dated only by the offset of its key, which a replay overestimates.
-    fn has_stale_present(&self, fault: ClockFault) -> bool {
-        let before = self.records.iter().take_while(|record| record.key != fault.key || record.time < fault.end());
-        let on_first_clock = before.clone().filter(|record| record.skew == self.records[0].skew);
-        on_first_clock.map(|record| record.time).max() < before.map(|record| record.time).max()
     }
 
     /// A record can then wait for those of other keys, so its delay is not that of its device.

@@ -135,7 +135,7 @@ impl Case {
         let last_readings = self.keys().into_iter().filter_map(|key| self.readings(key).pop());
         let silence = last_readings.map(|record| self.end() - record.time).max().unwrap_or(0);
         let last_ticks = (silence / self.tick() + HORIZON_TICKS).unsigned_abs().next_power_of_two();
-        // New keys that lag behind the fleet could have backlogs (ADR 49).
+        // The end of a file advances no key beyond the highest timestamp.
         let skew = self.keys().into_iter().filter_map(|key| Some(self.readings(key).first()?.skew)).fold(0, i64::max);
         for ticks in (0..=last_ticks.ilog2()).map(|power| 1 << power) {
             for topic in self.event_topics() {

@@ -25,7 +25,7 @@ use crate::operators::aggregate::held::{HeldExpr, states_operand};
 use crate::operators::aggregate::skipped_values::{self, SummedTerms};
 use crate::state::heap_size::heap_size;
 use crate::state::snapshot::SnapshotError;
-use crate::state::time::StepBack;
+use crate::state::time::ClockStep;
 use block_queue::BlockQueue;
 use rarog_columns::cpu::prefetch_all;
 use rarog_plan::plan::{Remember, Trailing, TrailingRange};
@@ -198,7 +198,7 @@ impl TrailingCalls {
     }
 
     /// Moves a trail to the corrected clock of its key.
-    pub fn corrected(&self, Trail { mut retained, .. }: Trail, step: StepBack) -> Box<Trail> {
+    pub fn corrected(&self, Trail { mut retained, .. }: Trail, step: ClockStep) -> Box<Trail> {
         let times = (0..retained.times.len()).map(|index| step.corrected(retained.times.get(index)));
         retained.times = times.collect();
         retained.complete_from = step.corrected(retained.complete_from);

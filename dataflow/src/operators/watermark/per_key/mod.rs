@@ -1,135 +1,65 @@
 //! `.watermark(per:)`: runs one operator instance per key, and tells each the time of its key.
 //!
 //! ```text
-//! rows ──────► by key ──► KeyOperator (device 1) ──┐
-//! records ──► KeyTimes ─► KeyOperator (device 2) ──┼──► in order
-//!                └ wakeups: silent keys with pending results
+//! rows, ticks ──► by key ──► KeyOperator (device 1) ──┐
+//! listening ────► wakeups ─► KeyOperator (device 2) ──┴──► in order
 //! ```
-//! While a key is silent, its watermark advances only to the times at which something fires, so later records are late
-//! only for what has fired.
+//! What listening makes due precedes the records of its chunk.
 //!
-//! Invariant: results depend on the records and their order, never on chunk boundaries or the number of peers. Each
-//! peer tracks the clocks of all keys, but runs only the operators of its own.
+//! Invariant: results depend on the records, their order and the listening, never on the number of peers.
 
+mod clock_steps;
+pub(crate) mod key;
 mod parked;
+mod preview;
 pub(crate) mod saved;
 mod spilled;
 mod steps;
+mod ticks;
 mod turns;
 
 use crate::batch::{Chunk, ChunkSender, Rows};
 use crate::clock::Progress;
-use crate::clock::history::KeyStart;
-use crate::clock::keys::{ClockJump, KeyEvent, KeyTimes, KeyUpdate, UpdateCause, Wakeup};
+use crate::clock::history::{HistoryStage, StreamHistory};
+use crate::clock::keys::side_inputs::{SideInput, side_inputs};
+use crate::clock::keys::{ClockJump, Delivery, FileTime, KeyClocks, Wakeup};
 use crate::interface::{KeyEvaluator, Operator, OperatorContext};
+use crate::limits::clocked_keys;
 use crate::observe::gauge::StateFootprint;
 use crate::operators::alarm::chunk_commands;
 use crate::operators::build::build_operator;
 use crate::operators::keyed::key_cache::{KeyCache, MemoryWatch};
 use crate::state::changed_keys::ChangedKeys;
-use crate::state::gaps::{Gaps, RecordedGaps};
+use crate::state::gaps::Gaps;
 use crate::state::heap_size::{HeapSize, heap_size};
 use crate::state::snapshot::{SnapshotError, SnapshotReader, SnapshotWriter};
-use crate::state::spill::KeyFacts;
-use crate::state::time::NEVER;
+use crate::state::time::{FOREVER, NEVER};
 use foldhash::fast::FixedState;
 use indexmap::IndexMap;
-use parked::ParkedOperator;
+use key::{KeyDeadlines, KeyOperator};
 use rarog_columns::key_hash::hash_values;
-use rarog_plan::plan::{Expr, KeyClockOperator, Op};
+use rarog_plan::plan::{KeyClockOperator, Op};
 use rarog_plan::value::text::to_text;
-use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;
 use std::collections::{BinaryHeap, VecDeque};
 use std::sync::Arc;
-use steps::{KeyChunk, KeySteps, StepBuffers};
-use turns::{KeyResults, KeyTurn, KeyTurns};
+use steps::{KeySteps, StepBuffers};
+use ticks::{KeyTick, TickPorts};
+use turns::{KeyResults, KeyTurn, KeyTurns, TurnCause};
 
 /// The maximum number of characters of a key in a warning.
 const MAX_SHOWN_CHARS: usize = 100;
-
-/// The state of one key.
-struct KeyOperator {
-    /// `None` while the key has no operator state, or while that is parked or on disk.
-    operator: Option<Box<dyn Operator + Send>>,
-    parked: Option<Box<ParkedOperator>>,
-    /// Set while the operator is only on disk.
-    cold: Option<KeyFacts>,
-    /// The memory of the instance's state, once keys spill.
-    state_bytes: u32,
-    /// Whether the key is in [`PerKey::instances`], or too large for parking.
-    is_queued: bool,
-    watermark: i64,
-    /// When the key is checked again.
-    wakeup: Option<Wakeup>,
-    past: Option<Box<KeyPast>>,
-}
-
-/// What has happened to the time of a key. Most keys have none.
-#[derive(Default, Serialize, Deserialize)]
-pub(crate) struct KeyPast {
-    pub start: Option<KeyStart>,
-    /// How often its results have started again from an earlier time.
-    pub epoch: u32,
-    pub gaps: RecordedGaps,
-}
-
-impl Default for KeyOperator {
-    fn default() -> KeyOperator {
-        KeyOperator {
-            operator: None,
-            parked: None,
-            cold: None,
-            state_bytes: 0,
-            is_queued: false,
-            watermark: NEVER,
-            wakeup: None,
-            past: None,
-        }
-    }
-}
-
-impl KeyOperator {
-    fn has_state(&self) -> bool {
-        self.is_resident() || self.cold.is_some()
-    }
-
-    fn is_resident(&self) -> bool {
-        self.operator.is_some() || self.parked.is_some()
-    }
-
-    /// Returns `None` if it has no state.
-    fn facts(&mut self) -> Option<KeyFacts> {
-        match &mut self.operator {
-            Some(operator) => Some(parked::facts(&mut **operator, self.past.as_deref())),
-            None => self.parked.as_ref().map(|parked| parked.facts).or(self.cold),
-        }
-    }
-
-    /// Queues the key for a time, unless it is queued for an earlier one.
-    fn wake_at(&mut self, wakeup: Wakeup, hash: u64, wakeups: &mut [BinaryHeap<Reverse<(i64, u64)>>]) {
-        if self.wakeup.is_none_or(|known| known.series != wakeup.series || wakeup.value < known.value) {
-            self.wakeup = Some(wakeup);
-            wakeups[wakeup.series].push(Reverse((wakeup.value, hash)));
-        }
-    }
-
-    fn start(&self) -> Option<KeyStart> {
-        self.past.as_ref()?.start
-    }
-}
+/// Beyond the limit, one in this many keys is evicted at once.
+const EVICTED_SHARE: usize = 16;
 
 pub struct PerKey {
-    out_of_order: i64,
-    /// See [`Gaps::horizon`].
-    horizon: Option<i64>,
+    time: OperatorTime,
     /// Indexed by port.
     keys: Vec<KeyEvaluator>,
-    times: KeyTimes,
     held: IndexMap<u64, KeyOperator, FixedState>,
     /// Indexed like `held`.
     changed: ChangedKeys,
-    /// By series, the keys that wait for it.
+    /// See [`key::Wakeups`].
     wakeups: Vec<BinaryHeap<Reverse<(i64, u64)>>>,
     turns: KeyTurns,
     buffers: StepBuffers,
@@ -137,172 +67,207 @@ pub struct PerKey {
     instances: VecDeque<u64>,
     /// Serializes parked operators.
     writer: Option<SnapshotWriter>,
-    /// Whether the operators of keys have state.
-    has_state: bool,
+    /// Whether a reader with a single watermark waits for its keys.
+    is_awaited: bool,
     /// Whether all keys must be checked with the next chunk.
     is_restored: bool,
+    /// The history as of the last chunk.
+    history: Option<StreamHistory>,
     watch: MemoryWatch,
     /// Set once operators move to the disk.
     cache: Option<Box<KeyCache>>,
 }
 
-heap_size!(KeyPast { gaps });
-heap_size!(KeyOperator { parked, past });
-heap_size!(PerKey { times, held, wakeups, instances });
+/// What all keys share.
+struct OperatorTime {
+    clocks: KeyClocks,
+    ticks: TickPorts,
+    file: FileTime,
+    out_of_order: i64,
+    /// See [`Gaps::horizon`].
+    horizon: Option<i64>,
+    /// The `silent:` of an alarm.
+    silent: Option<i64>,
+    /// Whether records that are far behind count at the key's clock.
+    leads_to_alarm: bool,
+}
+
+heap_size!(OperatorTime { clocks });
+heap_size!(PerKey { time, held, wakeups, instances });
+
+impl OperatorTime {
+    /// See [`Progress::silence_until`].
+    #[inline]
+    fn silence_limit(&self, key: &KeyOperator) -> i64 {
+        self.silent.map_or(NEVER, |length| self.clocks.silence_limit(&key.state.time, length))
+    }
+
+    /// Returns the watermark to which the clock of a key takes its operator, if that has anything to do by then. It does not
+    /// pass a silence that has not lasted, so that results stay in order.
+    #[inline]
+    fn next_watermark(&self, key: &KeyOperator) -> Option<i64> {
+        let KeyDeadlines { due, silence } = key.deadlines;
+        let reached = self.clocks.reached(&key.state.time).min(silence);
+        if silence < self.silence_limit(key) {
+            Some(silence + 1)
+        } else {
+            (due <= reached && due != FOREVER).then_some(reached)
+        }
+    }
+
+    /// Returns what a key waits for. If something is overdue, that is any further listening.
+    #[inline]
+    fn wakeup(&self, key: &KeyOperator) -> Option<Wakeup> {
+        let KeyDeadlines { due, silence } = key.deadlines;
+        let clocks = &self.clocks;
+        let time = &key.state.time;
+        if !key.deadlines.is_open() || !time.own.clock.is_heard() {
+            return None;
+        }
+        if self.next_watermark(key).is_some() {
+            let source = time.own.clock.source;
+            return Some(Wakeup { source, position: clocks.listening.position(source).saturating_add(1) });
+        }
+        let due = if due <= silence && due != FOREVER { clocks.wakeup(time, due) } else { None };
+        let (Some(length), true) = (self.silent, silence != FOREVER) else { return due };
+        let remaining = |wakeup: &Wakeup| wakeup.position.saturating_sub(clocks.listening.position(wakeup.source));
+        due.into_iter().chain(clocks.silence_wakeup(time, silence, length)).min_by_key(remaining)
+    }
+}
 
 impl PerKey {
-    pub fn new(plan: &KeyClockOperator, context: &OperatorContext) -> Result<PerKey, String> {
-        let first = build_operator(context)?;
-        let times = KeyTimes::new(plan.out_of_order, &context.for_clock());
+    pub fn new(clock: usize, operator: &KeyClockOperator, context: &OperatorContext) -> Result<PerKey, String> {
+        let plan = context.plan();
+        let node = context.node();
+        let clocks = KeyClocks::new(operator.out_of_order, &context.for_clock());
+        let is_alarm = |op: &Op| matches!(op, Op::Alarm(_));
+        let has_alarm = || plan.nodes.iter().any(|of| is_alarm(&of.op) && of.inputs[0] == context.node);
+        let awaits = |reader| side_inputs(plan, reader, context.clock_mode).contains(&SideInput::Front(context.node));
         Ok(PerKey {
-            out_of_order: plan.out_of_order,
-            horizon: Gaps::horizon(&context.node().op),
-            keys: (0..).zip(&plan.key).map(|(port, key)| KeyEvaluator::of_port([key], port, context)).collect(),
-            wakeups: vec![BinaryHeap::new(); times.series()],
-            times,
+            time: OperatorTime {
+                ticks: TickPorts::new(clock, &clocks, context),
+                clocks,
+                file: FileTime::default(),
+                out_of_order: operator.out_of_order,
+                horizon: Gaps::horizon(&node.op),
+                silent: if let Op::Alarm(alarm) = &node.op { alarm.silent } else { None },
+                leads_to_alarm: is_alarm(&node.op) || matches!(node.op, Op::Reorder { .. }) && has_alarm(),
+            },
+            keys: (0..).zip(&operator.key).map(|(port, key)| KeyEvaluator::of_port([key], port, context)).collect(),
+            wakeups: vec![BinaryHeap::new(); context.clock_mode.sources.max(1)],
             held: IndexMap::default(),
             changed: ChangedKeys::default(),
             turns: KeyTurns::default(),
-            has_state: first.has_state(),
-            buffers: StepBuffers::new(first),
+            buffers: StepBuffers::new(build_operator(context)?),
             instances: VecDeque::new(),
             writer: None,
+            is_awaited: (context.node..plan.nodes.len() as u32).any(awaits),
             is_restored: false,
+            history: None,
             watch: MemoryWatch::default(),
             cache: None,
         })
     }
 
-    /// Advances the clocks, and collects the keys to process: those with rows or commands, those with state whose
-    /// clocks change, and those that wake up. Returns whether the gaps or the history may have changed.
-    fn collect_turns(
-        &mut self,
-        chunk: &Chunk,
-        ports: &[Option<Rows>],
-        turns: &mut KeyTurns,
-        context: &OperatorContext,
-    ) -> bool {
-        for (port, rows) in ports.iter().enumerate() {
-            let Some(rows) = rows else { continue };
-            for (row, key) in (0..).zip(self.keys[port].of(rows).hashes) {
-                turns.entry(key, ports.len()).rows[port].push(row);
-            }
+    /// Applies the listening, and collects the keys to process: those with rows, ticks or commands, and those that wake up.
+    fn collect_turns(&mut self, batch: &KeyBatch, turns: &mut KeyTurns, has_changed: bool) {
+        let KeyBatch { chunk, ports, context, .. } = *batch;
+        let inputs = context.node().inputs.len();
+        self.time.ticks.group(ports, inputs, turns, |port, rows| self.keys[port].of(rows).hashes);
+        if batch.news != News::None {
+            self.wake_all(TurnCause::Told, turns, inputs);
+        } else if has_changed || chunk.end {
+            self.wake_all(TurnCause::Woken, turns, inputs);
         }
-        let changes = self.times.begin(chunk, context.history.get());
-        if let Some(end) = changes.outage_end {
-            self.note_outage(end);
-        }
-        let is_after_history = context.history.get().is_some_and(|history| history.has_ended());
-        let held = &self.held;
-        // Silence has fired beyond the key's own time, so its watermark may have to return.
-        let is_ahead = |key: &KeyOperator, update: &KeyUpdate| {
-            update.before.is_some_and(|before| key.watermark > before.time.saturating_sub(self.out_of_order))
-        };
-        let needs_turn = |KeyEvent { update, .. }: &KeyEvent| match (held.get(&update.key), update.cause) {
-            (key, UpdateCause::Silence) => update.is_due_earlier() && key.is_some_and(KeyOperator::has_state),
-            (None, _) => is_after_history && context.owns_key(update.key),
-            (Some(key), UpdateCause::Record(None)) => {
-                key.has_state() || is_ahead(key, update) || is_after_history && key.start().is_none()
-            }
-            (Some(_), _) => true,
-        };
-        let mut postponed = Vec::new();
-        let has_other_lanes = self.times.advance(chunk, |event| match turns.get(event.update.key) {
-            Some(turn) => turn.events.push(event),
-            None if needs_turn(&event) => turns.entry(event.update.key, ports.len()).events.push(event),
-            None if held.get(&event.update.key).is_some_and(KeyOperator::has_state) => postponed.push(event),
-            None => {}
-        });
-        let visits_all = std::mem::take(&mut self.is_restored) || changes.is_stale;
-        if visits_all || has_other_lanes {
-            self.wake_all(visits_all, turns, ports.len());
-        }
-        for (series, wakeups) in self.wakeups.iter_mut().enumerate() {
-            while let Some(&Reverse((value, key))) = wakeups.peek()
-                && value <= self.times.value(series)
+        for (source, wakeups) in (0..).zip(&mut self.wakeups) {
+            while let Some(&Reverse((position, key))) = wakeups.peek()
+                && position <= self.time.clocks.listening.position(source)
             {
                 wakeups.pop();
                 let wakeup = self.held.get_mut(&key).map(|key| &mut key.wakeup);
-                if wakeup.is_some_and(|wakeup| wakeup.take_if(|own| *own == Wakeup { series, value }).is_some()) {
-                    turns.entry(key, ports.len());
+                if wakeup.is_some_and(|wakeup| wakeup.take_if(|own| *own == Wakeup { source, position }).is_some()) {
+                    turns.entry(key, inputs).wake(TurnCause::Woken);
                 }
             }
         }
-        add_commands(chunk, turns, ports.len(), context);
-        turns.prepend(postponed);
-        changes.is_stale
+        add_commands(chunk, turns, inputs, context);
     }
 
-    /// Gives every key a turn. If it `is_told`, its operator is applied, because its gaps or its history may have changed.
-    fn wake_all(&mut self, is_told: bool, turns: &mut KeyTurns, ports: usize) {
+    /// Gives a source to the restored clocks that have none. If files have given way to a live run, or the reverse, none has.
+    fn resume_clocks(&mut self, chunk: &Chunk, was_file: bool) {
+        let clocks = &self.time.clocks;
+        for (place, key) in self.held.values_mut().enumerate() {
+            for (lane, rules) in key.state.time.lanes_mut().zip(&clocks.lanes) {
+                let has_source = was_file == clocks.listening.is_file && rules.sources.contains(&lane.clock.source);
+                if lane.clock.is_heard() && !has_source {
+                    lane.clock.resume(rules.sources[0], chunk.now.unwrap_or_default(), &clocks.listening);
+                    self.changed.touch(place);
+                }
+            }
+        }
+    }
+
+    fn wake_all(&mut self, cause: TurnCause, turns: &mut KeyTurns, inputs: usize) {
         for wakeups in &mut self.wakeups {
             wakeups.clear();
         }
         for (hash, key) in &mut self.held {
             key.wakeup = None;
-            turns.entry(*hash, ports).is_told = is_told;
-        }
-    }
-
-    /// Opens or closes a gap for each key, from its last record on.
-    fn note_outage(&mut self, end: i64) {
-        let Some(horizon) = self.horizon else { return };
-        for (place, (hash, key)) in self.held.iter_mut().enumerate() {
-            if let Some(position) = self.times.position(*hash) {
-                key.past.get_or_insert_default().gaps.note(position.time, position.at_wall_clock(end), horizon);
-                self.changed.touch(place);
+            if key.facts().is_some() || key.state.time.own.clock.pending().is_some() {
+                turns.entry(*hash, inputs).wake(cause);
             }
         }
     }
 
     fn take_turn(&mut self, hash: u64, turn: &mut KeyTurn, batch: &KeyBatch, results: &mut KeyResults) {
         let context = batch.context;
-        if self.times.series() > 2 {
-            turn.events.sort_by_key(|event| event.record);
+        if self.time.ticks.own.len() > 1 {
+            turn.ticks.sort_by_key(|tick| tick.record);
         }
-        self.report_jumps(turn, batch);
         let entry = self.held.entry(hash);
         let place = entry.index();
-        let key = entry.or_default();
-        turn.is_told |= key.parked.is_some() && batch.history.is_some();
+        let key = entry.or_insert_with(|| KeyOperator::unheard(self.time.clocks.listening.outage_count));
+        if key.parked.is_some() && batch.history.is_some() {
+            turn.wake(TurnCause::Told);
+        }
         key.unpark(context);
-        let chunk = KeyChunk { batch, times: &self.times, out_of_order: self.out_of_order, horizon: self.horizon };
-        let outcome = KeySteps::run(chunk, hash, turn, key, &mut self.buffers);
+        let has_changed = KeySteps::run(batch, &self.time, hash, turn, key, &mut self.buffers);
         results.extend(self.buffers.results.drain(..), context);
-        if outcome.is_evicted {
+        for (tick, jump) in self.buffers.jumps.drain(..) {
+            report_jump(&self.time.ticks, tick, jump, batch);
+        }
+        if turn.cause == TurnCause::Evicted {
             return self.forget(hash);
         }
-        if let Some(wakeup) = outcome.wakeup {
+        let pending = key.state.time.own.clock.pending();
+        let pending = pending.map(|position| Wakeup { source: key.state.time.own.clock.source, position });
+        if let Some(wakeup) = self.time.wakeup(key).into_iter().chain(pending).min_by_key(|wakeup| wakeup.position) {
             key.wake_at(wakeup, hash, &mut self.wakeups);
         }
-        if outcome.has_changed {
+        if has_changed {
             self.changed.touch(place);
         }
         self.limit_instances(place, context);
     }
 
-    #[inline]
-    fn report_jumps(&mut self, turn: &KeyTurn, batch: &KeyBatch) {
-        for event in &turn.events {
-            if let UpdateCause::Record(Some(jump)) = event.update.cause {
-                self.report_jump(jump, turn, batch);
+    fn take_turns(&mut self, turns: &mut KeyTurns, batch: &KeyBatch, results: &mut KeyResults) {
+        if self.cache.is_some() {
+            self.take_spilled_turns(turns.all(), batch, results);
+        } else {
+            for (hash, turn) in turns.all() {
+                self.take_turn(*hash, turn, batch, results);
             }
         }
+        turns.clear();
     }
 
-    /// Only the key's rows have its name.
+    /// Gives the keys that have been silent the longest their last turns.
     #[cold]
-    fn report_jump(&mut self, jump: ClockJump, turn: &KeyTurn, KeyBatch { ports, context, .. }: &KeyBatch) {
-        let Some(port) = turn.rows.iter().position(|rows| !rows.is_empty()) else { return };
-        let Some((rows, (_, plan))) = ports[port].as_ref().zip(context.plan().key_clock(context.node)) else { return };
-        let value = to_text(&self.keys[port].of(&rows.take(&turn.rows[port][..1])).values(0)[0]);
-        let value: String = value.chars().take(MAX_SHOWN_CHARS).collect();
-        let field = match plan.key[port] {
-            Expr::Column(column) => &context.input_layout(port).columns[column as usize].name,
-            _ => "key",
-        };
-        if let Some(line) = context.shared.env.counters.clock_jumps.add(format!("{field} {value:?}"), jump) {
-            context.shared.host.log("warn", format!("stream {}: {line}", context.stream()));
+    fn evict(&self, turns: &mut KeyTurns, inputs: usize) {
+        let mut keys: Vec<_> = self.held.iter().map(|(hash, key)| (key.state.time.own.clock.arrived, *hash)).collect();
+        let count = keys.len() - clocked_keys() + clocked_keys() / EVICTED_SHARE;
+        for (_, hash) in keys.select_nth_unstable(count).0.iter() {
+            turns.entry(*hash, inputs).wake(TurnCause::Evicted);
         }
     }
 
@@ -315,43 +280,70 @@ impl PerKey {
     }
 }
 
+#[cold]
+fn report_jump(ticks: &TickPorts, tick: KeyTick, jump: ClockJump, KeyBatch { ports, context, .. }: &KeyBatch) {
+    let (field, value) = ticks.key_of(tick, ports, context);
+    let value: String = to_text(&value).chars().take(MAX_SHOWN_CHARS).collect();
+    if let Some(line) = context.shared.env.counters.clock_jumps.add(format!("{field} {value:?}"), jump) {
+        context.shared.host.log("warn", format!("stream {}: {line}", context.stream()));
+    }
+}
+
 /// The input of all keys for one chunk.
 struct KeyBatch<'b> {
     chunk: &'b Chunk,
     /// The header that instances get.
     header: Arc<Chunk>,
+    /// With those of its side inputs.
     ports: &'b [Option<Rows>],
     context: &'b OperatorContext,
+    /// That of its records with a timestamp.
+    delivery: Delivery,
+    /// See [`TickPorts::file_times`].
+    file_times: Vec<i64>,
     /// That of the stream.
-    history: Option<crate::clock::history::StreamHistory>,
-    /// Whether it is the first one after a restore.
-    is_restored: bool,
-    /// Whether the gaps or the history may have changed.
-    is_stale: bool,
+    history: Option<StreamHistory>,
+    news: News,
 }
 
-impl KeyBatch<'_> {
-    fn is_after_history(&self) -> bool {
-        self.history.is_some_and(|history| history.has_ended())
+/// What all keys must be told with a chunk.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum News {
+    None,
+    /// It is the first one after a restore.
+    Restored,
+    /// The history has ended, or its gap has changed.
+    History,
+}
+
+fn delivery(chunk: &Chunk, clocks: &KeyClocks) -> Delivery {
+    if clocks.listening.is_file {
+        Delivery::File
+    } else if chunk.history.as_ref().is_some_and(|history| history.stage == HistoryStage::Records) {
+        Delivery::History
+    } else if chunk.has_waited {
+        Delivery::Queued
+    } else {
+        Delivery::Live
     }
 }
 
 /// Passes the commands of a chunk to their keys.
-fn add_commands(chunk: &Chunk, turns: &mut KeyTurns, ports: usize, context: &OperatorContext) {
+fn add_commands(chunk: &Chunk, turns: &mut KeyTurns, inputs: usize, context: &OperatorContext) {
     let (Op::Alarm(alarm), Some(_)) = (&context.node().op, &chunk.commands) else { return };
     let Some((_, clock)) = context.plan().key_clock(context.node) else { return };
     let part = alarm.key.iter().position(|part| part.value == clock.key[0]).unwrap_or_default();
     for command in chunk_commands(chunk, context) {
         let key = hash_values(&command.key[part..=part]);
         if context.owns_key(key) {
-            turns.entry(key, ports).commands.push(command.clone());
+            turns.entry(key, inputs).commands.push(command.clone());
         }
     }
 }
 
 impl Operator for PerKey {
     fn has_state(&self) -> bool {
-        self.has_state
+        true
     }
 
     fn snapshot(&mut self, into: &mut SnapshotWriter, context: &OperatorContext) {
@@ -377,32 +369,59 @@ impl Operator for PerKey {
         ports: Vec<Option<Rows>>,
         context: &OperatorContext,
     ) -> Option<Rows> {
-        let mut turns = std::mem::take(&mut self.turns);
-        let is_restored = self.is_restored;
-        let is_stale = self.collect_turns(chunk, &ports, &mut turns, context);
-        if chunk.end {
-            self.wake_all(false, &mut turns, ports.len());
+        let history = context.history.get();
+        let was_file = self.time.clocks.listening.is_file;
+        let has_changed = self.time.clocks.advance(chunk, history.is_some_and(|history| !history.is_read()));
+        if self.is_restored || was_file != self.time.clocks.listening.is_file {
+            self.resume_clocks(chunk, was_file);
         }
+        let OperatorTime { clocks, ticks, file, .. } = &mut self.time;
         let Chunk { seq, now, has_waited, sender: ChunkSender { unit, .. }, .. } = **chunk;
         let sender = ChunkSender { unit, causes: chunk.sender.causes.clone(), ..ChunkSender::default() };
-        let header =
-            Arc::new(Chunk { seq, now, untimed: chunk.untimed.clone(), has_waited, sender, ..Chunk::default() });
-        let batch =
-            KeyBatch { chunk, header, ports: &ports, context, history: context.history.get(), is_restored, is_stale };
-        let mut results = KeyResults::default();
-        if self.cache.is_some() {
-            self.take_spilled_turns(turns.all(), &batch, &mut results);
+        let header = Chunk { seq, now, untimed: chunk.untimed.clone(), has_waited, sender, ..Chunk::default() };
+        let ending = |history: Option<StreamHistory>| history.filter(|of| of.has_ended()).map(StreamHistory::gap);
+        let news = if ending(self.history) != ending(history) {
+            News::History
+        } else if self.is_restored {
+            News::Restored
         } else {
-            for (hash, turn) in turns.all() {
-                self.take_turn(*hash, turn, &batch, &mut results);
-            }
-            self.watch.note_input(&ports, context);
+            News::None
+        };
+        self.history = history;
+        self.is_restored = false;
+        let batch = KeyBatch {
+            chunk,
+            header: Arc::new(header),
+            ports: &ports,
+            context,
+            delivery: delivery(chunk, clocks),
+            file_times: if clocks.listening.is_file { ticks.file_times(chunk, &ports, file) } else { Vec::new() },
+            history,
+            news,
+        };
+        let mut turns = std::mem::take(&mut self.turns);
+        self.collect_turns(&batch, &mut turns, has_changed);
+        if let (Some(now), true) = (now, self.is_awaited) {
+            let keys = self
+                .held
+                .values()
+                .map(|key| (&key.state.time, key.deadlines.is_open().then_some(key.deadlines.silence)));
+            context.front.set(self.time.clocks.front(now, keys).map(|front| front.to_rows()));
+        }
+        let mut results = KeyResults::default();
+        self.take_turns(&mut turns, &batch, &mut results);
+        if self.held.len() > clocked_keys() {
+            self.evict(&mut turns, context.node().inputs.len());
+            self.take_turns(&mut turns, &batch, &mut results);
+        }
+        if self.cache.is_none() {
+            self.watch.note_input(&ports[..context.node().inputs.len()], context);
             self.limit_memory(0, context);
         }
-        turns.clear();
         self.turns = turns;
-        context.history.set(batch.history);
-        context.shared.env.gauges.set_watermark(context.node, self.times.watermark());
+        context.history.set(history);
+        let clocks = &self.time.clocks;
+        context.shared.env.gauges.set_watermark(context.node, clocks.front_limit().saturating_sub(clocks.delay));
         results.in_order()
     }
 
@@ -420,10 +439,12 @@ impl Operator for PerKey {
     }
 
     fn open(&self) -> u64 {
-        let open = |key: &KeyOperator| match &key.operator {
-            Some(operator) => operator.open(),
-            None => key.parked.as_ref().map(|parked| parked.facts).or(key.cold).map_or(0, |facts| facts.open.into()),
-        };
-        self.held.values().map(open).sum()
+        let has_fired = |key: &KeyOperator| key.state.provisional.as_ref().is_some_and(|of| of.due == Some(FOREVER));
+        self.held
+            .values()
+            .filter(|key| !has_fired(key))
+            .filter_map(KeyOperator::facts)
+            .map(|of| u64::from(of.open))
+            .sum()
     }
 }

@@ -2,7 +2,8 @@
 //!
 //! Invariant: parking is a snapshot and a restore, so it does not affect results.
 
-use super::{KeyOperator, KeyPast, PerKey};
+use super::PerKey;
+use super::key::KeyOperator;
 use crate::clock::SavedWatermark;
 use crate::interface::{Operator, OperatorContext};
 use crate::operators::build::build_operator;
@@ -10,7 +11,7 @@ use crate::state::gaps::Gaps;
 use crate::state::heap_size::heap_size;
 use crate::state::snapshot::{OperatorState, SnapshotError, SnapshotReader, SnapshotWriter, StateParts};
 use crate::state::spill::KeyFacts;
-use crate::state::time::{NEVER, RestoredClock};
+use crate::state::time::RestoredClock;
 
 /// Beyond this many instances, the oldest is parked.
 const MAX_INSTANCES: usize = 8192;
@@ -25,12 +26,6 @@ pub struct ParkedOperator {
 }
 
 heap_size!(ParkedOperator { parts });
-
-/// The end of an open gap can make an operator due at any time.
-pub fn facts(operator: &mut dyn Operator, past: Option<&KeyPast>) -> KeyFacts {
-    let due = if past.is_some_and(|past| past.gaps.is_open()) { Some(NEVER.into()) } else { operator.due() };
-    KeyFacts { is_listed: operator.is_listed(), ..KeyFacts::new(due, operator.open() as usize) }
-}
 
 /// Serializes the operator of one key, after its watermark.
 pub fn parts(
@@ -82,7 +77,8 @@ impl PerKey {
         let samples = keys.min(MAX_INSTANCES / 8);
         let mut bytes = 0;
         for sample in 0..samples {
-            if let Some(operator) = &mut self.held[sample * keys / samples].operator {
+            let key = &mut self.held[sample * keys / samples];
+            for operator in key.operator.iter_mut().chain(key.preview.as_mut().map(|preview| &mut preview.operator)) {
                 bytes += INSTANCE_BYTES + operator.footprint().resident as usize;
             }
         }
@@ -93,7 +89,7 @@ impl PerKey {
     pub(super) fn limit_instances(&mut self, place: usize, context: &OperatorContext) {
         let Some((key, key_operator)) = self.held.get_index_mut(place) else { return };
         // A trace refers to the runs of an instance.
-        let may_park = self.has_state && context.tracer().is_none();
+        let may_park = context.tracer().is_none();
         if !may_park || key_operator.operator.is_none() || std::mem::replace(&mut key_operator.is_queued, true) {
             return;
         }
@@ -103,16 +99,17 @@ impl PerKey {
         }
         let Some(oldest) = self.instances.pop_front().and_then(|key| self.held.get_mut(&key)) else { return };
         oldest.is_queued = false;
-        let Some(operator) = &mut oldest.operator else { return };
+        let Some((facts, operator)) = oldest.facts().zip(oldest.operator.as_mut()) else { return };
         let writer = self.writer.get_or_insert_default();
-        let mut parts = parts(&mut **operator, oldest.watermark, writer, context);
+        let mut parts = parts(&mut **operator, oldest.state.watermark, writer, context);
         if parts.iter().map(|(_, bytes)| bytes.len()).sum::<usize>() > MAX_PARKED_BYTES {
             // It is not tried again.
             oldest.is_queued = true;
             return;
         }
         parts.shrink_to_fit();
-        oldest.parked = Some(Box::new(ParkedOperator { parts, facts: facts(&mut **operator, oldest.past.as_deref()) }));
+        oldest.parked = Some(Box::new(ParkedOperator { parts, facts }));
+        oldest.preview = None;
         oldest.operator = None;
     }
 }

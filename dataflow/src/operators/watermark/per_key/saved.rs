@@ -1,12 +1,11 @@
-//! Serializes per-key operators and clocks.
-//!
-//! Every peer tracks all clocks. A full snapshot stores them in its common part. In an incremental one, the peer
-//! that owns a key writes its clock to the first bin, which all peers read.
+//! Serializes per-key operators. The clock of a key is in the entry of that key.
 
-use super::{KeyOperator, KeyPast, PerKey, parked};
-use crate::clock::keys::saved::{SavedKeyClock, SavedKeyTimes};
+use super::key::{ClockedState, KeyDeadlines, KeyOperator};
+use super::{PerKey, parked};
+use crate::clock::keys::{FileTime, Listening};
 use crate::interface::OperatorContext;
 use crate::operators::keyed::spilling::read_part;
+use crate::operators::window::rows::{ColumnAlignment, WindowColumns, held_columns};
 use crate::state::EntryId;
 use crate::state::snapshot::{self, OperatorState, SnapshotError, SnapshotReader, SnapshotWriter, StateParts};
 use crate::state::spill::{BinSet, KeyFacts};
@@ -15,25 +14,24 @@ use serde::{Deserialize, Serialize};
 /// The budget is enforced after this many keys have been restored.
 const RESTORED_KEYS: usize = if cfg!(debug_assertions) { 64 } else { 8192 };
 
-/// Where a snapshot has the clocks of keys. Its common part is this and the [`SavedKeyTimes`].
-#[derive(Clone, Copy, Serialize, Deserialize)]
-pub enum ClockStorage {
-    Common,
-    Entries,
+/// The common part of a snapshot.
+#[derive(Serialize, Deserialize)]
+pub struct SavedOperatorTime {
+    pub listening: Listening,
+    pub file: FileTime,
+    /// Those of pending rows, by port.
+    pub columns: Vec<WindowColumns>,
 }
 
-/// A saved per-key operator: the key hash, its last watermark, and its state if it has any.
-pub type SavedKeyOperator = (u64, i64, Option<StateParts>);
-
-/// An entry of a snapshot. `Past` owns or borrows a [`KeyPast`].
+/// An entry of a snapshot, with the hash of its key. `State` owns or borrows a [`ClockedState`].
 #[derive(Serialize, Deserialize)]
-pub enum PerKeyEntry<Past> {
-    Operator(SavedKeyOperator, Option<Past>),
-    Clock(SavedKeyClock),
-    /// The hash and watermark of a key whose operator is on disk.
-    Spilled(u64, i64, KeyFacts, Option<Past>),
-    /// The hash and serialized operator of a spilled key.
-    State(u64, StateParts),
+pub enum PerKeyEntry<State> {
+    /// With its operator, if that has state.
+    Resident(u64, State, Option<StateParts>),
+    /// Its operator is on disk.
+    Spilled(u64, State, KeyFacts, KeyDeadlines),
+    /// The operator of a spilled key.
+    Operator(u64, StateParts),
 }
 
 /// Returns the snapshot entry id of a key's operator.
@@ -42,37 +40,32 @@ pub fn id(key: u64) -> EntryId {
 }
 
 impl KeyOperator {
-    /// Serializes its operator, unless that is on disk. `state` is a writer that is reused for all keys.
-    pub(super) fn parts(&mut self, state: &mut SnapshotWriter, context: &OperatorContext) -> Option<StateParts> {
+    /// Serializes its operator, unless that is on disk. `writer` is reused for all keys.
+    pub(super) fn parts(&mut self, writer: &mut SnapshotWriter, context: &OperatorContext) -> Option<StateParts> {
         match &mut self.operator {
-            Some(operator) => Some(parked::parts(&mut **operator, self.watermark, state, context)),
+            Some(operator) => Some(parked::parts(&mut **operator, self.state.watermark, writer, context)),
             None => Some(self.parked.as_ref()?.parts.clone()),
         }
     }
 }
 
+fn input_columns(context: &OperatorContext) -> Vec<WindowColumns> {
+    (0..context.node().inputs.len()).map(|port| held_columns(context.input_layout(port))).collect()
+}
+
 impl PerKey {
     pub(super) fn save(&mut self, into: &mut SnapshotWriter, context: &OperatorContext) {
-        let clocks = if into.changes().is_some() {
-            into.common(&(ClockStorage::Entries, self.times.saved_presents()));
-            self.times.take_changed(into)
-        } else {
-            into.common(&(ClockStorage::Common, self.times.saved()));
-            Vec::new()
-        };
-        let places = self.changed.take(self.held.len(), |place| place < self.held.len(), None, into);
-        for (id, clock) in clocks {
-            into.entry(id, &PerKeyEntry::<&KeyPast>::Clock(clock));
-        }
-        let mut state = SnapshotWriter::default();
-        for place in places {
+        let listening = self.time.clocks.listening.clone();
+        into.common(&SavedOperatorTime { listening, file: self.time.file.clone(), columns: input_columns(context) });
+        let mut writer = SnapshotWriter::default();
+        for place in self.changed.take(self.held.len(), |place| place < self.held.len(), None, into) {
             let Some((&hash, key)) = self.held.get_index_mut(place) else { continue };
             let spilled = if self.cache.is_some() { key.facts() } else { None };
             let entry = if let Some(facts) = spilled {
-                PerKeyEntry::Spilled(hash, key.watermark, facts, key.past.as_deref())
+                PerKeyEntry::Spilled(hash, &key.state, facts, key.deadlines)
             } else {
-                let saved = (hash, key.watermark, key.parts(&mut state, context));
-                PerKeyEntry::Operator(saved, key.past.as_deref())
+                let parts = key.parts(&mut writer, context);
+                PerKeyEntry::Resident(hash, &key.state, parts)
             };
             into.entry(id(hash), &entry);
         }
@@ -83,9 +76,16 @@ impl PerKey {
         from: &SnapshotReader<'_>,
         context: &OperatorContext,
     ) -> Result<(), SnapshotError> {
-        let (storage, mut times): (ClockStorage, SavedKeyTimes) = from.common()?;
-        let template = OperatorState { edit: from.edit().cloned(), ..Default::default() };
-        let mut restore = KeyRestore { template, times: &mut times, operators: 0, context };
+        let SavedOperatorTime { listening, file, columns } = from.common()?;
+        let align = |(port, saved)| ColumnAlignment::new(saved, context.input_layout(port), from);
+        let mut restore = KeyRestore {
+            template: OperatorState { edit: from.edit().cloned(), ..Default::default() },
+            columns: (0..context.node().inputs.len()).zip(&columns).map(align).collect(),
+            operators: 0,
+            context,
+        };
+        self.time.clocks.listening.restore(listening, |source| restore.renamed(source));
+        self.time.file = file;
         let (index, peers) = from.peer();
         let own = BinSet::of_peer(index, peers);
         let mut edited = Vec::new();
@@ -98,80 +98,54 @@ impl PerKey {
                 _ => edited.push(part),
             }
         }
-        match storage {
-            ClockStorage::Common => from.each(|entry| self.restore_entry(entry, true, &mut restore))?,
-            ClockStorage::Entries => {
-                from.each_of_all(|entry, is_own| self.restore_entry(entry, is_own, &mut restore))?
-            }
-        }
+        from.each(|entry| self.restore_entry(entry, &mut restore))?;
         for part in edited {
             read_part(part, from, context, |entries| {
                 let mut rest = &entries[..];
                 while !rest.is_empty() {
-                    self.restore_entry(snapshot::take(&mut rest)?, true, &mut restore)?;
+                    self.restore_entry(snapshot::take(&mut rest)?, &mut restore)?;
                 }
                 Ok(())
             })?;
         }
         // The entries of these operators would not say that they are on disk now.
         let has_moved = self.cache.is_some() && restore.operators > 0;
-        let saved_sources = context.shared.start.sources.as_ref().map(|saved_sources| saved_sources.as_slice());
-        let is_same = |(source, was): (u32, &Option<u32>)| *was == Some(source);
-        // The ids of clocks include their fleet, so increments can resume only if that is unchanged.
-        let can_resume = !has_moved
-            && self.times.has_clocks_of(&times)
-            && saved_sources.is_none_or(|saved_sources| (0..).zip(saved_sources).all(is_same));
-        let since = if can_resume { from.resume_point() } else { None };
-        self.times.restore(times, saved_sources, since);
-        self.changed.resume_from(since);
+        let has_same_sources = (0..self.wakeups.len() as u32).all(|source| restore.renamed(source) == Some(source));
+        let can_resume = !has_moved && has_same_sources && columns == input_columns(context);
+        self.changed.resume_from(if can_resume { from.resume_point() } else { None });
         Ok(())
     }
 
     fn restore_entry(
         &mut self,
-        entry: PerKeyEntry<Box<KeyPast>>,
-        is_own: bool,
+        entry: PerKeyEntry<ClockedState>,
         restore: &mut KeyRestore,
     ) -> Result<(), SnapshotError> {
-        match entry {
-            PerKeyEntry::Clock(clock) => restore.times.add(clock).ok_or(SnapshotError::Damaged),
-            _ if !is_own => Ok(()),
-            PerKeyEntry::Operator(saved, past) => self.restore_key(saved, past, restore),
-            PerKeyEntry::Spilled(hash, watermark, facts, past) => {
-                self.held.insert(hash, KeyOperator { cold: Some(facts), watermark, past, ..KeyOperator::default() });
-                Ok(())
+        let (hash, parts) = match entry {
+            PerKeyEntry::Resident(hash, state, parts) => {
+                self.held.insert(hash, restore.key(state));
+                (hash, parts)
             }
-            PerKeyEntry::State(hash, parts) => {
-                let key = self.held.get_mut(&hash).ok_or(SnapshotError::Damaged)?;
-                let watermark = key.watermark;
-                let past = key.past.take();
-                self.restore_key((hash, watermark, Some(parts)), past, restore)
+            PerKeyEntry::Spilled(hash, state, facts, deadlines) => {
+                self.held.insert(hash, KeyOperator { cold: Some(facts), deadlines, ..restore.key(state) });
+                (hash, None)
             }
-        }
-    }
-
-    fn restore_key(
-        &mut self,
-        (key, watermark, parts): SavedKeyOperator,
-        past: Option<Box<KeyPast>>,
-        restore: &mut KeyRestore,
-    ) -> Result<(), SnapshotError> {
+            PerKeyEntry::Operator(hash, parts) => (hash, Some(parts)),
+        };
+        let Some(parts) = parts else { return Ok(()) };
         let context = restore.context;
-        let bytes = parts.iter().flatten().map(|(_, bytes)| bytes.len()).sum();
-        let operator = parts.map(|parts| parked::restored(restore.template.clone(), parts, context)).transpose()?;
-        let has_state = operator.is_some();
-        let (place, _) =
-            self.held.insert_full(key, KeyOperator { operator, watermark, past, ..KeyOperator::default() });
+        self.watch.note_bytes(parts.iter().map(|(_, bytes)| bytes.len()).sum());
+        let (place, _, key) = self.held.get_full_mut(&hash).ok_or(SnapshotError::Damaged)?;
+        key.operator = Some(parked::restored(restore.template.clone(), parts, context)?);
+        key.cold = None;
+        key.update_deadlines();
         self.limit_instances(place, context);
-        if has_state {
-            if let Some(cache) = &mut self.cache {
-                cache.touch(key);
-            }
-            self.watch.note_bytes(bytes);
-            restore.operators += 1;
-            if restore.operators.is_multiple_of(RESTORED_KEYS) {
-                self.limit_memory(RESTORED_KEYS, context);
-            }
+        if let Some(cache) = &mut self.cache {
+            cache.touch(hash);
+        }
+        restore.operators += 1;
+        if restore.operators.is_multiple_of(RESTORED_KEYS) {
+            self.limit_memory(RESTORED_KEYS, context);
         }
         Ok(())
     }
@@ -180,8 +154,36 @@ impl PerKey {
 struct KeyRestore<'r> {
     /// Has the edit, and no parts.
     template: OperatorState,
-    times: &'r mut SavedKeyTimes,
+    /// By port.
+    columns: Vec<ColumnAlignment>,
     /// The number of operators so far.
     operators: usize,
     context: &'r OperatorContext,
+}
+
+impl KeyRestore<'_> {
+    /// Returns the current index of a source of the snapshot.
+    fn renamed(&self, stored: u32) -> Option<u32> {
+        match &self.context.shared.start.sources {
+            Some(sources) => sources.iter().position(|old| *old == Some(stored)).map(|index| index as u32),
+            None => ((stored as usize) < self.context.clock_mode.sources.max(1)).then_some(stored),
+        }
+    }
+
+    fn key(&self, mut state: ClockedState) -> KeyOperator {
+        for lane in state.time.lanes_mut() {
+            lane.rename_sources(|source| self.renamed(source));
+        }
+        if let Some(past) = &mut state.past {
+            for mut row in std::mem::take(&mut past.pending) {
+                let Some(columns) = self.columns.get(row.port as usize) else { continue };
+                row.record = columns.align(row.record);
+                past.pending.push(row);
+            }
+        }
+        if let (Some(provisional), Some(_)) = (&mut state.provisional, &self.template.edit) {
+            provisional.due = None;
+        }
+        KeyOperator::new(state)
+    }
 }

@@ -1,9 +1,10 @@
 //! Moves the operators of keys to the disk (ADR 46). Their clocks and wakeups stay in memory.
 
+use super::key::{ClockedState, KeyOperator};
 use super::parked::{INSTANCE_BYTES, ParkedOperator};
 use super::saved::PerKeyEntry;
-use super::turns::{KeyResults, KeyTurn};
-use super::{KeyBatch, KeyOperator, KeyPast, PerKey};
+use super::turns::{KeyResults, KeyTurn, TurnCause};
+use super::{KeyBatch, News, PerKey};
 use crate::interface::OperatorContext;
 use crate::observe::gauge::StateFootprint;
 use crate::operators::keyed::contract::{KeyLoad, KeyedState, SavedKeys};
@@ -13,7 +14,7 @@ use crate::state::heap_size::HeapSize;
 use crate::state::key::KeySet;
 use crate::state::snapshot::{self, SnapshotError, SnapshotWriter};
 use crate::state::spill::{BinContent, KeyFacts};
-use crate::state::time::{FOREVER, RestoredClock};
+use crate::state::time::RestoredClock;
 
 /// The budget is enforced after the turns of this many keys.
 const BLOCK_KEYS: usize = if cfg!(debug_assertions) { 64 } else { 8192 };
@@ -41,7 +42,7 @@ impl PerKey {
     }
 
     pub(super) fn spill_if_large(&mut self, into: &SnapshotWriter, context: &OperatorContext) {
-        if self.cache.is_none() && self.has_state && context.shared.env.spill.pool().is_some() {
+        if self.cache.is_none() && context.shared.env.spill.pool().is_some() {
             let footprint = self.operator_footprint();
             if self.watch.is_large(footprint, into, context) {
                 self.start_spilling(context);
@@ -51,7 +52,7 @@ impl PerKey {
 
     /// Evicts operators until the budget is met, after the turns of this many keys.
     pub(super) fn limit_memory(&mut self, keys: usize, context: &OperatorContext) {
-        if self.cache.is_none() && self.has_state {
+        if self.cache.is_none() {
             let mut watch = std::mem::take(&mut self.watch);
             if watch.is_exceeded(|| self.operator_footprint(), context) {
                 self.start_spilling(context);
@@ -97,18 +98,20 @@ impl PerKey {
     /// Returns whether a key is on disk and only has to wait, and schedules its wakeup.
     fn stays_cold(&mut self, hash: u64, turn: &KeyTurn, batch: &KeyBatch) -> bool {
         let Some(key) = self.held.get_mut(&hash) else { return false };
-        let Some(KeyFacts { due, is_listed, .. }) = key.cold else { return false };
+        let Some(KeyFacts { is_listed, .. }) = key.cold else { return false };
         let has_input =
-            !turn.events.is_empty() || !turn.commands.is_empty() || turn.rows.iter().any(|rows| !rows.is_empty());
-        let must_be_told = batch.is_stale && batch.history.is_some() || batch.is_restored && is_listed;
-        if has_input || must_be_told || batch.chunk.end || due <= key.watermark {
+            !turn.ticks.is_empty() || !turn.commands.is_empty() || turn.rows.iter().any(|rows| !rows.is_empty());
+        let must_be_told = batch.news == News::History || batch.news == News::Restored && is_listed;
+        let is_last = batch.chunk.end || turn.cause == TurnCause::Evicted;
+        if has_input
+            || must_be_told
+            || is_last
+            || key.state.time.own.clock.pending().is_some()
+            || self.time.next_watermark(key).is_some()
+        {
             return false;
         }
-        if due == FOREVER {
-            return true;
-        }
-        let Err(wakeup) = self.times.view(hash, &[], &mut Vec::new()).reaches(due) else { return false };
-        if let Some(wakeup) = wakeup {
+        if let Some(wakeup) = self.time.wakeup(key) {
             key.wake_at(wakeup, hash, &mut self.wakeups);
         }
         true
@@ -134,7 +137,7 @@ impl KeyedState for PerKey {
         let mut state = SnapshotWriter::default();
         for hash in keys.hashes() {
             if let Some(parts) = self.held.get_mut(&hash).and_then(|key| key.parts(&mut state, context)) {
-                into.push(hash, KeyFacts::NONE, &PerKeyEntry::<&KeyPast>::State(hash, parts));
+                into.push(hash, KeyFacts::NONE, &PerKeyEntry::<&ClockedState>::Operator(hash, parts));
             }
         }
     }
@@ -145,6 +148,7 @@ impl KeyedState for PerKey {
                 key.cold = key.facts();
                 key.operator = None;
                 key.parked = None;
+                key.preview = None;
                 key.is_queued = false;
             }
         }
@@ -154,7 +158,7 @@ impl KeyedState for PerKey {
     fn add_keys(&mut self, entries: Vec<u8>, _: KeyLoad, _: &OperatorContext) -> Result<(), SnapshotError> {
         let mut rest = &entries[..];
         while !rest.is_empty() {
-            let PerKeyEntry::<Box<KeyPast>>::State(hash, parts) = snapshot::take(&mut rest)? else {
+            let PerKeyEntry::<ClockedState>::Operator(hash, parts) = snapshot::take(&mut rest)? else {
                 return Err(SnapshotError::Damaged);
             };
             let key = self.held.get_mut(&hash).ok_or(SnapshotError::Damaged)?;

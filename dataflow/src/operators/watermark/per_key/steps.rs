@@ -1,29 +1,24 @@
 //! Feeds one key's rows and watermarks from a chunk to its operator, in order.
 
-use super::turns::KeyTurn;
-use super::{KeyBatch, KeyOperator};
+use super::key::{KeyOperator, next_due};
+use super::preview::{Preview, ResultStage};
+use super::ticks::KeyTick;
+use super::turns::{KeyTurn, TurnCause};
+use super::{KeyBatch, OperatorTime};
 use crate::batch::{Chunk, Rows, phase};
 use crate::clock::Progress;
-use crate::clock::history::{KeyStart, StreamHistory};
-use crate::clock::keys::{ClockJump, KeyEvent, KeyPosition, KeyTimes, KeyView, UpdateCause, Wakeup};
+use crate::clock::history::StreamHistory;
+use crate::clock::keys::ClockJump;
 use crate::interface::Operator;
 use crate::limits::clocked_keys;
 use crate::operators::build::build_operator;
-use crate::state::gaps::{Gap, Gaps};
-use crate::state::time::{FOREVER, NEVER, StepBack};
+use crate::state::gaps::Gaps;
+use crate::state::time::{FOREVER, NEVER};
 use rarog_plan::plan::Op;
 use std::sync::Arc;
 
 /// The maximum number of empty operators kept for reuse.
 const MAX_SPARE: usize = 1024;
-
-/// What all keys share for one chunk.
-pub struct KeyChunk<'c> {
-    pub batch: &'c KeyBatch<'c>,
-    pub times: &'c KeyTimes,
-    pub out_of_order: i64,
-    pub horizon: Option<i64>,
-}
 
 /// The memory that one key after the other uses.
 #[derive(Default)]
@@ -31,12 +26,12 @@ pub struct StepBuffers {
     /// Operators without state, which are reused for other keys.
     pub spare: Vec<Box<dyn Operator + Send>>,
     pub results: Vec<Rows>,
-    positions: Vec<Option<KeyPosition>>,
+    pub jumps: Vec<(KeyTick, ClockJump)>,
     /// The watermarks that the operator has not been told yet. Each takes effect after its entry in `records`.
     watermarks: Vec<i64>,
     records: Vec<u32>,
-    /// By port, how many of the key's rows have been passed to the operator, and how many have been reached.
-    cursors: Vec<(usize, usize)>,
+    /// By port, how many of the key's rows have been taken.
+    taken: Vec<usize>,
 }
 
 impl StepBuffers {
@@ -45,347 +40,270 @@ impl StepBuffers {
     }
 }
 
-#[derive(Default)]
-pub struct KeyOutcome {
-    /// Whether the operator or its time has changed.
-    pub has_changed: bool,
-    pub is_evicted: bool,
-    pub wakeup: Option<Wakeup>,
-}
-
 /// Processes one key for one chunk.
 pub struct KeySteps<'s> {
-    chunk: KeyChunk<'s>,
+    pub batch: &'s KeyBatch<'s>,
+    pub time: &'s OperatorTime,
+    pub hash: u64,
     turn: &'s KeyTurn,
-    key: &'s mut KeyOperator,
-    view: KeyView<'s>,
+    pub key: &'s mut KeyOperator,
+    pub buffers: &'s mut StepBuffers,
     history: Option<StreamHistory>,
-    gaps: Gaps,
-    spare: &'s mut Vec<Box<dyn Operator + Send>>,
-    results: &'s mut Vec<Rows>,
-    watermarks: &'s mut Vec<i64>,
-    records: &'s mut Vec<u32>,
-    cursors: &'s mut Vec<(usize, usize)>,
-    /// The last record that has concerned the key.
-    record: u32,
-    outcome: KeyOutcome,
+    pub gaps: Gaps,
+    /// An alarm raises the silences that end before this time, or before a record.
+    pub silence_until: i64,
+    pub has_changed: bool,
+}
+
+pub fn position(record: u32, phase: u64) -> u64 {
+    u64::from(record) << phase::BITS | phase
 }
 
 impl<'s> KeySteps<'s> {
-    /// Leaves the results in `buffers`.
+    /// Leaves the results in `buffers`, and returns whether the state of the key has changed.
     pub fn run(
-        chunk: KeyChunk<'s>,
+        batch: &'s KeyBatch<'s>,
+        time: &'s OperatorTime,
         hash: u64,
         turn: &'s KeyTurn,
         key: &'s mut KeyOperator,
         buffers: &'s mut StepBuffers,
-    ) -> KeyOutcome {
-        let StepBuffers { spare, results, positions, watermarks, records, cursors } = buffers;
-        cursors.clear();
-        cursors.resize(turn.rows.len(), (0, 0));
-        let view = chunk.times.view(hash, &turn.events, positions);
-        let (gaps, outcome) = Default::default();
-        let mut steps = KeySteps {
-            chunk,
-            turn,
-            key,
-            view,
-            history: None,
-            gaps,
-            spare,
-            results,
-            watermarks,
-            records,
-            cursors,
-            record: 0,
-            outcome,
-        };
+    ) -> bool {
+        buffers.taken.clear();
+        buffers.taken.resize(turn.rows.len(), 0);
+        let has_changed = !turn.ticks.is_empty();
+        let gaps = Gaps::default();
+        let mut steps =
+            KeySteps { batch, time, hash, turn, key, buffers, history: None, gaps, silence_until: NEVER, has_changed };
+        steps.follow_outages();
         steps.update_history();
-        steps.process();
-        steps.chunk.batch.context.key_epoch.set(0);
-        steps.outcome
+        if turn.cause == TurnCause::Evicted {
+            steps.evict();
+        } else {
+            steps.process();
+        }
+        batch.context.key_epoch.set(0);
+        steps.has_changed
     }
 
     #[inline]
-    fn update_history(&mut self) {
-        self.history = self.chunk.batch.history.map(|history| match self.key.start() {
-            Some(start) => history.of_key(start, self.chunk.out_of_order, self.chunk.times.idle()),
+    pub fn update_history(&mut self) {
+        self.history = self.batch.history.map(|history| match self.key.state.start() {
+            Some(start) => history.of_key(start, self.time.out_of_order, self.time.clocks.idle()),
             None => history,
         });
-        self.chunk.batch.context.history.set(self.history);
+        self.batch.context.history.set(self.history);
         self.update_past();
     }
 
     #[inline]
-    fn update_past(&mut self) {
+    pub fn update_past(&mut self) {
         let after_history = self.history.and_then(StreamHistory::gap);
-        if let Some(past) = &self.key.past {
-            self.gaps = past.gaps.with(after_history);
-            self.chunk.batch.context.key_epoch.set(past.epoch);
+        if let Some(past) = &self.key.state.past {
+            self.gaps = past.gaps.with(after_history).with_outages(past.outages.clone());
+            self.batch.context.key_epoch.set(past.epoch);
         } else if after_history.is_some() {
             self.gaps = Gaps::NONE.with(after_history);
         }
     }
 
-    fn all_records(&self) -> u32 {
-        self.chunk.batch.chunk.clocks.len() as u32
+    pub fn all_records(&self) -> u32 {
+        self.batch.chunk.clocks.len() as u32
     }
 
     /// Its timers may have moved, or it has just been unparked and has not been told anything.
     #[inline]
-    fn tell_operator(&mut self) {
-        if (self.turn.is_told || !self.gaps.is_empty()) && self.has_timers() && self.key.operator.is_some() {
-            self.run_operator(&self.chunk.batch.header, Vec::new(), None);
+    pub fn tell_operator(&mut self) {
+        let has_timers = matches!(self.batch.context.node().op, Op::Alarm(_) | Op::Remember(_));
+        if (self.turn.cause == TurnCause::Told || !self.gaps.is_empty()) && has_timers && self.key.operator.is_some() {
+            self.run_operator(&self.batch.header, Vec::new(), None);
         }
-    }
-
-    /// Measures the history by the key's clock from its first live record on. What was due before has not seen that clock.
-    #[cold]
-    fn start_live(&mut self, record: u32, start: KeyStart) {
-        self.flush(position(record, phase::TIMER));
-        self.fire_due(record);
-        self.drop_empty_operator();
-        self.key.past.get_or_insert_default().start = Some(start);
-        self.outcome.has_changed = true;
-        self.update_history();
-        self.tell_operator();
     }
 
     fn process(&mut self) {
-        let awaits_start = self.chunk.batch.is_after_history() && self.key.start().is_none();
-        let mut start = if awaits_start { self.chunk.times.key_start(&self.turn.events) } else { None };
-        if let Some((record, start)) = start.take_if(|(record, _)| *record == 0) {
-            self.start_live(record, start);
-        } else {
-            self.tell_operator();
+        let mut awaits_start = self.batch.history.is_some_and(|of| of.has_ended()) && self.key.state.start().is_none();
+        match self.turn.ticks.first() {
+            Some(first) if awaits_start && first.record == 0 => {
+                awaits_start = false;
+                self.start_live(*first);
+            }
+            _ => self.tell_operator(),
         }
-        let mut events = self.turn.events.iter().peekable();
-        while let Some(record) = self.next_row().into_iter().chain(events.peek().map(|event| event.record)).min() {
-            if let Some((record, start)) = start.take_if(|(first, _)| *first == record) {
-                self.start_live(record, start);
+        self.pass_listening();
+        for tick in &self.turn.ticks {
+            if std::mem::take(&mut awaits_start) {
+                self.start_live(*tick);
             }
-            self.catch_up(record);
-            while let Some(event) = events.next_if(|event| event.record == record) {
-                self.handle(event);
-            }
-            self.reach_rows(record);
-            self.record = record;
+            self.read(*tick);
+        }
+        if self.batch.chunk.end {
+            self.settle(self.all_records(), None);
         }
         self.flush(u64::MAX);
-        self.fire_due(u32::MAX);
         if !self.turn.commands.is_empty() {
             self.apply_commands();
         }
-        if self.chunk.batch.chunk.end {
-            let highest = self.view.final_time().max(self.key.watermark.saturating_add(self.chunk.out_of_order));
-            self.finish(self.all_records(), if self.key.watermark == NEVER { self.view.final_time() } else { highest });
+        if self.batch.chunk.end {
+            self.silence_until = if self.time.clocks.listening.is_file { FOREVER } else { NEVER };
+            self.finish(self.all_records(), self.time.clocks.final_time(&self.key.state.time, &self.time.file));
         }
         self.drop_empty_operator();
+        self.key.update_deadlines();
+    }
+
+    /// Applies what the listening up to this chunk has made due.
+    #[inline]
+    fn pass_listening(&mut self) {
+        let clocks = &self.time.clocks;
+        let clock = &self.key.state.time.own.clock;
+        if clock.pending().is_some_and(|stamp| stamp <= clocks.listening.position(clock.source)) {
+            self.settle(0, None);
+        }
+        let first = |(rows, own): (&Option<Rows>, &Vec<u32>)| Some(rows.as_ref()?.pos[*own.first()? as usize]);
+        let has_results = self.batch.ports.iter().zip(&self.turn.rows).filter_map(first).any(|pos| pos == phase::TIMER);
+        let own = clocks.watermark(&self.key.state.time);
+        if own <= self.key.state.own && self.turn.cause == TurnCause::Input && !has_results {
+            return;
+        }
+        self.before_record(0, |steps| {
+            steps.advance(0, own);
+            steps.flush(position(0, phase::DIRECT));
+            if steps.turn.cause != TurnCause::Input || has_results {
+                steps.fire_due();
+            }
+        });
+    }
+
+    /// Takes the rows that precede a record, and does something whose results precede it too.
+    pub fn before_record(&mut self, record: u32, work: impl FnOnce(&mut Self)) {
+        self.batch.context.position_limit.set(Some(position(record, phase::TIMER)));
+        self.flush(position(record, phase::DIRECT));
+        work(self);
+        self.flush(position(record, phase::DIRECT));
+        self.batch.context.position_limit.set(None);
+    }
+
+    /// Fires what the key's clock has reached, and the silences that have lasted.
+    fn fire_due(&mut self) {
+        self.key.update_deadlines();
+        self.silence_until = self.time.silence_limit(self.key);
+        while let Some(until) = self.time.next_watermark(self.key) {
+            let before = self.key.deadlines;
+            if Preview::is_needed(&self.batch.context.node().op) {
+                self.preview(until);
+            } else {
+                self.buffers.watermarks.push(until.max(self.key.state.watermark));
+                self.buffers.records.push(0);
+                self.run_operator(&self.batch.header, Vec::new(), None);
+            }
+            self.key.update_deadlines();
+            if self.key.deadlines == before {
+                break;
+            }
+        }
+        self.silence_until = NEVER;
+    }
+
+    fn preview(&mut self, until: i64) {
+        let context = self.batch.context;
+        let Some(operator) = &mut self.key.operator else { return };
+        let copy = || Preview::of(&mut **operator, self.key.state.watermark, context);
+        let Some(mut preview) = self.key.preview.take().or_else(copy) else { return };
+        let watermarks = [until];
+        let records = [0, self.all_records()];
+        let mut progress = Progress::of_key(std::mem::replace(&mut preview.watermark, until), &watermarks, &records);
+        progress.gaps = &self.gaps;
+        if let Some(history) = self.history {
+            history.tell(&context.for_clock(), &mut progress);
+        }
+        let ports = vec![None; self.turn.rows.len()];
+        let rows = context.at_once(|| preview.operator.apply(&self.batch.header, &progress, ports, context));
+        let provisional = self.key.state.provisional.get_or_insert_default();
+        let rows = rows.and_then(|rows| provisional.new_results(rows, ResultStage::Preview(until), context));
+        self.buffers.results.extend(rows.map(|rows| context.finished(rows)));
+        let due = next_due(&mut *preview.operator, until);
+        provisional.due = Some(due);
+        self.key.preview = if due == FOREVER { None } else { Some(preview) };
+        self.has_changed = true;
     }
 
     /// Called wherever having an operator matters, so that it does not depend on where a chunk ends.
     #[inline]
-    fn drop_empty_operator(&mut self) {
-        let holds_nothing = |operator: &mut Box<dyn Operator + Send>| operator.due().is_none() && operator.open() == 0;
-        if let Some(empty) = self.key.operator.take_if(holds_nothing)
-            && self.spare.len() < MAX_SPARE
-        {
-            self.spare.push(empty);
-        }
-    }
-
-    /// Returns whether the operator keeps what it has been told about gaps and its history.
-    fn has_timers(&self) -> bool {
-        matches!(self.chunk.batch.context.node().op, Op::Alarm(_) | Op::Remember(_))
-    }
-
-    /// Returns the record of the first row that has not been reached.
-    #[inline]
-    fn next_row(&self) -> Option<u32> {
-        let mut next = None;
-        for ((rows, own), (_, reached)) in self.chunk.batch.ports.iter().zip(&self.turn.rows).zip(self.cursors.iter()) {
-            if let Some((rows, row)) = rows.as_ref().zip(own.get(*reached)) {
-                let record = (rows.pos[*row as usize] >> phase::BITS) as u32;
-                next = Some(next.map_or(record, |next: u32| next.min(record)));
-            }
-        }
-        next
-    }
-
-    #[inline]
-    fn reach_rows(&mut self, record: u32) {
-        for ((rows, own), (_, reached)) in
-            self.chunk.batch.ports.iter().zip(&self.turn.rows).zip(self.cursors.iter_mut())
-        {
-            let Some(rows) = rows else { continue };
-            while own.get(*reached).is_some_and(|row| rows.pos[*row as usize] >> phase::BITS <= record.into()) {
-                *reached += 1;
+    pub fn drop_empty_operator(&mut self) {
+        let holds_nothing = |operator: &mut Box<dyn Operator + Send>| operator.open() == 0 && operator.due().is_none();
+        if let Some(empty) = self.key.operator.take_if(holds_nothing) {
+            self.key.state.provisional = None;
+            if self.buffers.spare.len() < MAX_SPARE {
+                self.buffers.spare.push(empty);
             }
         }
     }
 
-    /// The key's watermark, including those that the operator has not been told yet.
+    /// Advances the watermark of the key's records after one of them.
     #[inline]
-    fn watermark(&self) -> i64 {
-        self.watermarks.last().copied().unwrap_or(self.key.watermark)
-    }
-
-    /// Fires what the key's silence has made due before a record.
-    #[inline]
-    fn catch_up(&mut self, record: u32) {
-        let before = self.view.before(record);
-        if before.idle > self.watermark() {
-            self.flush(position(record, phase::TIMER));
-            self.fire_due(record);
-            self.drop_empty_operator();
-            self.outcome.has_changed |= before.own > self.key.watermark;
-            self.key.watermark = self.key.watermark.max(before.own);
-        }
-    }
-
-    #[inline]
-    fn handle(&mut self, event: &KeyEvent) {
-        let KeyEvent { record, lane, update } = *event;
-        let is_own = self.chunk.times.is_own(lane);
-        match update.cause {
-            UpdateCause::Record(Some(ClockJump::Skip(gap))) if is_own => self.add_gap(gap, record),
-            UpdateCause::Record(Some(ClockJump::Back { to, step, .. })) => return self.step_back(event, to, step),
-            UpdateCause::Eviction if is_own => self.evict(record),
-            _ => {}
-        }
-        // Its first record at a source continues from its records elsewhere, such as in a history.
-        let previous = update.before.filter(KeyPosition::is_heard).or_else(|| self.view.position());
-        self.view.apply(event);
-        if let UpdateCause::Record(_) = update.cause {
-            self.outcome.is_evicted &= !is_own;
-            let own = self.view.before(record + 1).own;
-            if own < self.key.watermark && own != NEVER {
-                self.revisit(record, previous.map_or(NEVER, |previous| previous.time));
+    pub fn advance(&mut self, record: u32, watermark: i64) {
+        let state = &mut self.key.state;
+        if watermark > state.own {
+            state.own = watermark;
+            self.has_changed = true;
+            if watermark > state.watermark {
+                self.buffers.watermarks.push(watermark);
+                self.buffers.records.push(record);
             }
-            self.push_watermark(record, own);
         }
     }
 
-    #[inline]
-    fn push_watermark(&mut self, record: u32, watermark: i64) {
-        if watermark > self.watermark() {
-            self.watermarks.push(watermark);
-            self.records.push(record);
-        }
-    }
-
-    /// Lets the operator evaluate a backlog from the key's `previous` time, if silence has taken the watermark beyond it.
+    /// Fires all time-based results after the chunk.
     #[cold]
-    fn revisit(&mut self, record: u32, previous: i64) {
-        let own = previous.saturating_sub(self.chunk.out_of_order);
-        let is_alarm = matches!(self.chunk.batch.context.node().op, Op::Alarm(_));
-        if is_alarm
-            && previous != NEVER
-            && self.view.position().is_some_and(|now| now.time > previous)
-            && own < self.key.watermark
-        {
-            self.flush(position(record, phase::TIMER));
-            let from = self.key.watermark;
-            if self.key.operator.as_mut().is_none_or(|operator| operator.revisit(from, own)) {
-                self.key.watermark = own;
-                self.outcome.has_changed = true;
-            }
-        }
-    }
-
-    #[cold]
-    fn add_gap(&mut self, Gap { start, end }: Gap, record: u32) {
-        if let Some(horizon) = self.chunk.horizon {
-            self.flush(position(record, phase::TIMER));
-            self.key.past.get_or_insert_default().gaps.note(start, end, horizon);
-            self.outcome.has_changed = true;
-            self.update_past();
-        }
-    }
-
-    /// Continues the key at the time `to` of a record. Everything from its old time precedes that record.
-    #[cold]
-    fn step_back(&mut self, event: &KeyEvent, to: i64, step: StepBack) {
-        let record = event.record;
-        self.chunk.batch.context.position_limit.set(Some(position(record, phase::TIMER)));
-        self.flush(position(record, phase::DIRECT));
-        self.drop_empty_operator();
-        let highest = self.view.position().map_or(NEVER, |position| position.time);
-        self.view.apply(event);
-        let watermark = step.corrected(highest).min(to).saturating_sub(self.chunk.out_of_order).saturating_sub(1);
-        // The watermark may have been held back. With several lanes, another may have shown the same step already.
-        let is_only_lane = self.view.heard_lanes() == 1;
-        let is_ahead = is_only_lane || self.key.watermark > to.saturating_sub(self.chunk.out_of_order);
-        let is_new = is_only_lane
-            || step.kept != NEVER
-            || self.key.watermark.saturating_add(self.chunk.out_of_order) > to.saturating_add(step.error / 2);
-        if is_new {
-            let is_corrected = self.key.operator.as_mut().is_some_and(|operator| operator.correct_clock(step));
-            if is_ahead && !is_corrected {
-                // What was open has not ended, so it shows no absence.
-                self.gaps = self.gaps.with([Gap { start: highest, end: FOREVER }]);
-                self.finish(record, highest);
-            }
-            if is_ahead {
-                let past = self.key.past.get_or_insert_default();
-                past.epoch += 1;
-                past.gaps = Default::default();
-                self.key.watermark = watermark;
-            }
-            self.outcome.has_changed = true;
-            self.update_past();
-        }
-        self.chunk.batch.context.position_limit.set(None);
-        self.push_watermark(record, self.view.before(record + 1).own);
-    }
-
-    /// Fires all time-based results after a record, and resets the key.
-    #[cold]
-    fn evict(&mut self, record: u32) {
-        let context = self.chunk.batch.context;
-        self.flush(position(record + 1, phase::TIMER));
-        self.outcome.is_evicted = true;
+    fn evict(&mut self) {
+        let context = self.batch.context;
+        self.settle(self.all_records(), None);
         if self.key.operator.is_some() && matches!(context.node().op, Op::Alarm(_)) {
             // Its reminders never end, and its alarm must not vanish.
             return context.too_many_keys(clocked_keys(), ".alarm", "add .ttl(d) after it");
         }
-        while let Some(due) = self.due() {
-            self.fire(due, record);
-        }
-        self.key.operator = None;
-        self.key.watermark = NEVER;
-        self.outcome.has_changed = true;
+        self.finish(self.all_records(), FOREVER - 1);
     }
 
     fn apply_commands(&mut self) {
-        // An operator without state has not followed the key's clock.
-        self.key.watermark = self.key.watermark.max(self.view.before(self.all_records() + 1).own);
         self.ensure_operator();
         let commands = Some(Arc::new(self.turn.commands.clone()));
-        self.run_operator(&Arc::new(Chunk { commands, ..Chunk::clone(&self.chunk.batch.header) }), Vec::new(), None);
-        self.fire_due(u32::MAX);
+        self.run_operator(&Arc::new(Chunk { commands, ..Chunk::clone(&self.batch.header) }), Vec::new(), None);
+    }
+
+    /// Takes the key's rows before the position `end`. The result is empty if there are none.
+    #[inline]
+    pub fn take_rows(&mut self, end: u64) -> Vec<Option<Rows>> {
+        let mut ports = Vec::new();
+        for (port, (rows, own)) in self.batch.ports.iter().zip(&self.turn.rows).enumerate() {
+            let Some(rows) = rows else { continue };
+            let taken = &mut self.buffers.taken[port];
+            let own = &own[*taken..];
+            let count = own.partition_point(|row| rows.pos[*row as usize] < end);
+            if count > 0 {
+                ports.resize(self.turn.rows.len(), None);
+                ports[port] = Some(rows.take(&own[..count]));
+                *taken += count;
+            }
+        }
+        ports
     }
 
     /// Passes the pending watermarks to the operator, with the key's rows before the position `end`.
     #[inline]
-    fn flush(&mut self, end: u64) {
-        let mut ports = Vec::new();
-        for (port, rows) in self.chunk.batch.ports.iter().enumerate() {
-            let Some(rows) = rows else { continue };
-            let (given, _) = &mut self.cursors[port];
-            let own = &self.turn.rows[port][*given..];
-            let count = own.partition_point(|row| rows.pos[*row as usize] < end);
-            if count > 0 {
-                ports.resize(self.chunk.batch.ports.len(), None);
-                ports[port] = Some(rows.take(&own[..count]));
-                *given += count;
-            }
-        }
+    pub fn flush(&mut self, end: u64) {
+        let ports = self.take_rows(end);
+        self.feed(ports);
+    }
+
+    /// Passes the pending watermarks to the operator, with these rows.
+    #[inline]
+    pub fn feed(&mut self, ports: Vec<Option<Rows>>) {
         if !ports.is_empty() {
             self.ensure_operator();
         }
-        if !ports.is_empty() || !self.watermarks.is_empty() {
-            self.run_operator(&self.chunk.batch.header, ports, None);
+        if !ports.is_empty() || !self.buffers.watermarks.is_empty() {
+            self.run_operator(&self.batch.header, ports, None);
         }
     }
 
@@ -393,10 +311,10 @@ impl<'s> KeySteps<'s> {
         if self.key.operator.is_some() {
             return;
         }
-        let context = self.chunk.batch.context;
-        match self.spare.pop().map_or_else(|| build_operator(context), Ok) {
+        let context = self.batch.context;
+        match self.buffers.spare.pop().map_or_else(|| build_operator(context), Ok) {
             Ok(mut operator) => {
-                operator.rewind(self.key.watermark);
+                operator.rewind(self.key.state.watermark);
                 self.key.operator = Some(operator);
             }
             Err(error) => context.shared.fail(error),
@@ -405,78 +323,58 @@ impl<'s> KeySteps<'s> {
 
     /// Applies the operator with the pending watermarks. With `end`, its input ends at a record, with a highest event time.
     fn run_operator(&mut self, header: &Arc<Chunk>, mut ports: Vec<Option<Rows>>, end: Option<(u32, i64)>) {
-        let start = self.key.watermark;
-        self.key.watermark = self.watermark();
-        self.outcome.has_changed = true;
-        self.records.push(end.map_or(self.all_records(), |(record, _)| record));
+        let all_records = self.all_records();
+        let StepBuffers { watermarks, records, results, .. } = &mut *self.buffers;
+        let state = &mut self.key.state;
+        let start = state.watermark;
+        state.watermark = watermarks.last().copied().unwrap_or(start);
+        self.has_changed = true;
+        records.push(end.map_or(all_records, |(record, _)| record));
         if let Some(operator) = &mut self.key.operator {
-            let context = self.chunk.batch.context;
-            let mut progress = Progress::of_key(start, self.watermarks, self.records);
+            let context = self.batch.context;
+            let mut progress = Progress::of_key(start, watermarks, records);
             progress.gaps = &self.gaps;
+            let is_complete =
+                self.time.silent.is_some() && !self.time.clocks.lanes[0].is_held(state.time.own.clock.source);
+            let records = ports.first().and_then(Option::as_ref).filter(|_| is_complete);
+            let latest = records.and_then(|rows| rows.time.iter().copied().max()).unwrap_or(NEVER);
+            progress.silence_until = Some(self.silence_until.max(state.own).max(latest));
             if let Some((_, highest)) = end {
                 progress.end = true;
-                progress.highest = highest;
+                progress.highest = highest.max(state.watermark);
             }
-            if let (Op::Alarm(_), Some(now)) = (&context.node().op, header.now) {
-                progress.current = self.view.position().map(|position| position.at_wall_clock(now));
+            if let (Op::Alarm(_), Some(now), true) = (&context.node().op, header.now, state.time.own.clock.is_heard())
+                && !self.time.clocks.listening.is_file
+            {
+                progress.current = Some(state.time.own.clock.at_wall_clock(now));
             }
             if let Some(history) = self.history {
                 history.tell(&context.for_clock(), &mut progress);
             }
-            ports.resize(self.chunk.batch.ports.len(), None);
-            self.results.extend(operator.apply(header, &progress, ports, context).map(|rows| context.finished(rows)));
+            ports.resize(self.turn.rows.len(), None);
+            let rows = if let Some(provisional) = &mut state.provisional {
+                let rows = context.at_once(|| operator.apply(header, &progress, ports, context));
+                let rows = rows.and_then(|rows| provisional.new_results(rows, ResultStage::Final, context));
+                if !provisional.retain(state.watermark, context) {
+                    state.provisional = None;
+                }
+                self.key.preview = None;
+                rows
+            } else {
+                operator.apply(header, &progress, ports, context)
+            };
+            results.extend(rows.map(|rows| context.finished(rows)));
         }
-        self.watermarks.clear();
-        self.records.clear();
+        watermarks.clear();
+        records.clear();
     }
 
     /// Fires everything after a record, as at the end of the input, and drops the operator.
-    fn finish(&mut self, record: u32, highest: i64) {
+    pub fn finish(&mut self, record: u32, highest: i64) {
         if self.key.operator.is_some() {
-            self.run_operator(&self.chunk.batch.header, Vec::new(), Some((record, highest)));
+            self.run_operator(&self.batch.header, Vec::new(), Some((record, highest)));
             self.key.operator = None;
-            self.outcome.wakeup = None;
+            self.key.state.provisional = None;
         }
     }
-
-    fn fire(&mut self, due: i64, record: u32) {
-        self.watermarks.push(due);
-        self.records.push(record);
-        self.run_operator(&self.chunk.batch.header, Vec::new(), None);
-    }
-
-    /// Fires the results that are due before the record `end`, and notes what the next one waits for.
-    #[inline]
-    fn fire_due(&mut self, end: u32) {
-        self.outcome.wakeup = None;
-        while let Some(due) = self.due() {
-            match self.view.reaches(due) {
-                Ok(record) if record < end => {
-                    let (due, record) = self.last_skipped(due, end).unwrap_or((due, record));
-                    self.fire(due, record.max(self.record));
-                }
-                Ok(_) => return,
-                Err(wakeup) => return self.outcome.wakeup = wakeup,
-            }
-        }
-    }
-
-    /// Returns a time after `due` to which the operator can advance in one step, and the record before `end` that reaches it.
-    fn last_skipped(&self, due: i64, end: u32) -> Option<(i64, u32)> {
-        let last = self.key.operator.as_ref()?.last_skipped(self.view.before(end).idle.max(due).into())?;
-        let last = i64::try_from(last).ok()?;
-        let record = self.view.reaches(last).ok()?;
-        if last > due && record < end { Some((last, record)) } else { None }
-    }
-
-    /// Returns the operator's next due time, if it is after the watermark.
-    #[inline]
-    fn due(&mut self) -> Option<i64> {
-        let due = i64::try_from(self.key.operator.as_mut()?.due()?).ok()?;
-        if due > self.key.watermark { Some(due) } else { None }
-    }
-}
-
-fn position(record: u32, phase: u64) -> u64 {
-    u64::from(record) << phase::BITS | phase
 }

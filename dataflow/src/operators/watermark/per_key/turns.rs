@@ -1,7 +1,7 @@
 //! Groups the input of a chunk by key, and collects the results of all keys.
 
+use super::ticks::KeyTick;
 use crate::batch::Rows;
-use crate::clock::keys::KeyEvent;
 use crate::interface::OperatorContext;
 use crate::observe::alarms::AlarmCommand;
 use foldhash::fast::FixedState;
@@ -10,7 +10,7 @@ use std::collections::HashMap;
 /// The buffers of this many keys are kept for the next chunk.
 const MAX_KEPT_TURNS: usize = 8192;
 /// Larger buffers are not kept.
-const MAX_KEPT_EVENTS: usize = 16;
+const MAX_KEPT_ROWS: usize = 16;
 /// The results of this many keys are concatenated at a time.
 const BLOCK_KEYS: usize = 1024;
 
@@ -19,10 +19,27 @@ const BLOCK_KEYS: usize = 1024;
 pub struct KeyTurn {
     /// Indexed by port.
     pub rows: Vec<Vec<u32>>,
-    pub events: Vec<KeyEvent>,
+    pub ticks: Vec<KeyTick>,
     pub commands: Vec<AlarmCommand>,
-    /// Whether its operator is applied even if it has no input.
-    pub is_told: bool,
+    pub cause: TurnCause,
+}
+
+/// Each includes those before it.
+#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub enum TurnCause {
+    #[default]
+    Input,
+    /// Its clock may have reached something.
+    Woken,
+    /// Its operator is applied even if it has no input.
+    Told,
+    Evicted,
+}
+
+impl KeyTurn {
+    pub fn wake(&mut self, cause: TurnCause) {
+        self.cause = self.cause.max(cause);
+    }
 }
 
 /// The keys of a chunk, in order of appearance.
@@ -35,11 +52,6 @@ pub struct KeyTurns {
 
 impl KeyTurns {
     #[inline]
-    pub fn get(&mut self, key: u64) -> Option<&mut KeyTurn> {
-        Some(&mut self.turns[*self.places.get(&key)? as usize].1)
-    }
-
-    #[inline]
     pub fn entry(&mut self, key: u64, ports: usize) -> &mut KeyTurn {
         let next = self.places.len() as u32;
         let place = *self.places.entry(key).or_insert(next) as usize;
@@ -50,17 +62,6 @@ impl KeyTurns {
         &mut self.turns[place].1
     }
 
-    /// Adds events that needed no turn to the turns that their keys have got since. A deadline may have passed before them.
-    pub fn prepend(&mut self, mut events: Vec<KeyEvent>) {
-        events.retain(|event| self.places.contains_key(&event.update.key));
-        events.sort_by_key(|event| event.update.key);
-        for of_key in events.chunk_by(|one, other| one.update.key == other.update.key) {
-            if let Some(turn) = self.get(of_key[0].update.key) {
-                turn.events.splice(0..0, of_key.iter().copied());
-            }
-        }
-    }
-
     pub fn all(&mut self) -> &mut [(u64, KeyTurn)] {
         &mut self.turns[..self.places.len()]
     }
@@ -69,12 +70,12 @@ impl KeyTurns {
         for (_, turn) in self.all() {
             for rows in &mut turn.rows {
                 rows.clear();
-                rows.shrink_to(MAX_KEPT_EVENTS);
+                rows.shrink_to(MAX_KEPT_ROWS);
             }
-            turn.events.clear();
-            turn.events.shrink_to(MAX_KEPT_EVENTS);
+            turn.ticks.clear();
+            turn.ticks.shrink_to(MAX_KEPT_ROWS);
             turn.commands.clear();
-            turn.is_told = false;
+            turn.cause = TurnCause::Input;
         }
         self.places.clear();
         self.places.shrink_to(MAX_KEPT_TURNS);

@@ -632,13 +632,6 @@ impl Operator for SlidingWindow {
         self.panes.due().into_iter().chain(skipped).chain(continuity.map(|of| of.next().unwrap_or(i128::MAX))).min()
     }
 
-    fn last_skipped(&self, limit: i128) -> Option<i128> {
-        if !self.panes.has_sleepers() {
-            return None;
-        }
-        Some(self.grid.end_before(limit.min(self.panes.due()? - 1)))
-    }
-
     fn rewind(&mut self, _: i64) {
         for prefix in self.prefixes.drain(..).flatten() {
             self.merged.release(prefix.slot);

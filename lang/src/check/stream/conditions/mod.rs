@@ -41,7 +41,7 @@ pub fn check(plan: &Plan, with_constants: &HashSet<StreamId>, problems: &mut Pro
         is_configured.push(reads_constants || node.inputs.iter().any(|input| is_configured[*input as usize]));
         let warnings = match &node.op {
             Op::Filter(condition) if lints.analysis.is_written_filter(node) => vec![lints.filter(node, condition)],
-            Op::Alarm(alarm) => vec![lints.alarm(node, alarm), lints.silence(id, node, alarm)],
+            Op::Alarm(alarm) => vec![lints.alarm(node, alarm), lints.silence(node, alarm)],
             Op::Sequence(sequence) => vec![lints.steps(node, sequence)],
             _ => continue,
         };
@@ -273,28 +273,18 @@ impl ConditionLints<'_> {
     }
 
     /// W0523: `silent:` is shorter than what its input can show.
-    fn silence(&self, id: NodeId, node: &Node, alarm: &Alarm) -> Option<Diagnostic> {
+    fn silence(&self, node: &Node, alarm: &Alarm) -> Option<Diagnostic> {
         let silent = alarm.silent?;
-        let (message, help) = match (self.input(node, 0).interval, self.plan.key_clock(id)) {
-            (Some(interval), _) if interval > silent => (
-                format!("silent: raises every key, because the window has a result only every {}", duration(interval)),
-                format!(
-                    "write `silent: {}`, or let another alarm read the events",
-                    duration(interval.saturating_mul(2))
-                ),
-            ),
-            (_, Some((_, clock))) if clock.idle > silent.max(DEFAULT_IDLE) => (
-                format!("silence is noticed only after idle: {}, not after {}", duration(clock.idle), duration(silent)),
-                format!("write `idle: {}` in .watermark, or a longer silent:", duration(silent)),
-            ),
-            _ => return None,
-        };
+        let interval = self.input(node, 0).interval.filter(|interval| *interval > silent)?;
+        let message =
+            format!("silent: raises every key, because the window has a result only every {}", duration(interval));
+        let help =
+            format!("write `silent: {}`, or let another alarm read the events", duration(interval.saturating_mul(2)));
         Some(Diagnostic::new("W0523", node.span, message).help(help))
     }
 }
 
 const MINUTE: i64 = 60_000_000_000;
-const DEFAULT_IDLE: i64 = MINUTE / 6;
 
 /// Suggests an `empty:` for windows of this size.
 fn empty(size: i64) -> String {

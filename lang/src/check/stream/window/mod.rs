@@ -38,6 +38,10 @@ impl Chain<'_, '_> {
             self.reorder(word, &key);
         }
         let from_start = bounds.is_some() && self.starts_with_watermark(args, &key);
+        let is_by_time = !matches!(bounds, Some(Window::Count { .. }));
+        let is_whole = self.follows("aggregate") || self.follows("having");
+        self.revises = self.corrects
+            || is_by_time && is_whole && !key.is_empty() && self.has_key_clocks() && !self.expressions.has_v5_rules();
         let op = Op::Window {
             window: bounds.clone().unwrap_or(Window::Count { size: 1, slide: 1 }),
             key,
@@ -60,7 +64,7 @@ impl Chain<'_, '_> {
             // watermark.
             self.late.get_or_insert(Lateness { operator: window, record: before });
         }
-        self.record.revised = self.corrects;
+        self.record.revised = self.revises;
         self.window = Some(OpenWindow { node: self.record.node, bounds, keys });
         self.stage = ChainStage::Windowed;
         self.record.windowed = true;

@@ -5,11 +5,9 @@ use crate::check::stream::graph::Graph;
 use crate::check::stream::record::match_shape::REVISION;
 use crate::diagnostic::Diagnostic;
 use crate::plan::{
-    Aggregate, AggregateFn, Branch, Expr, KeyClock, Node, NodeId, Op, PayloadFormat, Stream, Window,
-    derives_from_results, result_producers,
+    Aggregate, AggregateFn, Branch, Expr, Node, NodeId, Op, PayloadFormat, Stream, Window, derives_from_results,
 };
 use std::cell::Cell;
-use std::collections::HashMap;
 
 /// An offset below this many ns is taken as a deliberate compensation for the timestamps of window results.
 const COMPENSATING_OFFSET_NS: i64 = 1_000_000_000;
@@ -53,8 +51,8 @@ impl<'g> ResultLineage<'g> {
     }
 }
 
-/// Reports E0819, W0512 and W0513, and W0214 for revisions, for a complete graph.
-pub fn warn(graph: &Graph, streams: &[Stream], key_clocks: &[KeyClock], expressions: &mut Expressions) {
+/// Reports E0819 and W0512, and W0214 for revisions, for a complete graph.
+pub fn warn(graph: &Graph, streams: &[Stream], expressions: &mut Expressions) {
     if expressions.error_count() > 0 {
         return;
     }
@@ -90,9 +88,6 @@ pub fn warn(graph: &Graph, streams: &[Stream], key_clocks: &[KeyClock], expressi
             expressions.report(shifted_window_warning(node, operator, name(operator)));
         }
         lineages.push(input.through(node));
-    }
-    for (window, producer) in differing_key_clocks(graph, key_clocks) {
-        expressions.report(early_close_warning(window, name(producer)));
     }
 }
 
@@ -150,22 +145,6 @@ fn compensates(op: &Op) -> bool {
         if (1..COMPENSATING_OFFSET_NS).contains(&calendar.offset))
 }
 
-/// Returns each time window with per-key clocks that reads the results of a window whose clocks advance differently,
-/// together with that window.
-fn differing_key_clocks<'g>(graph: &'g Graph, key_clocks: &[KeyClock]) -> Vec<(&'g Node, &'g Node)> {
-    let operators = key_clocks.iter().enumerate().flat_map(|(number, clock)| {
-        clock.operators.iter().map(move |operator| (operator.node, (number, operator.idle)))
-    });
-    let clocks: HashMap<NodeId, (usize, i64)> = operators.collect();
-    let differing = |(id, node): (NodeId, &'g Node)| {
-        let own = clocks.get(&id).filter(|_| node.op.is_time_window())?;
-        let differs = |producer: &NodeId| clocks.get(producer).is_some_and(|other| other != own);
-        let producer = result_producers(&graph.nodes, node.inputs[0]).into_iter().rfind(differs)?;
-        Some((node, &graph.nodes[producer as usize]))
-    };
-    (0..).zip(&graph.nodes).filter_map(differing).collect()
-}
-
 fn double_count(node: &Node, producer: &str) -> Diagnostic {
     let message =
         format!("corrections from {producer} would be aggregated in addition to the results that they replace");
@@ -194,13 +173,4 @@ fn shifted_window_warning(window: &Node, operator: &Node, stream: &str) -> Diagn
     );
     let help = format!("apply this window before the {what}, or add offset: 1ns to it");
     Diagnostic::new("W0512", window.span, message).help(help)
-}
-
-fn early_close_warning(window: &Node, producer: &str) -> Diagnostic {
-    let message = format!(
-        "this window can close before {producer} has fired, because their per-key clocks differ in event types or in \
-         idle: results of {producer} can be late for it"
-    );
-    let help = "merge the event types before the first window, and set per: and idle: only there";
-    Diagnostic::new("W0513", window.span, message).help(help)
 }
