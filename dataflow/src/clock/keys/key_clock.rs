@@ -10,7 +10,7 @@ const DAY: i64 = 24 * 60 * MINUTE;
 /// A step that is believed is still reported if it is longer.
 const YEAR: i64 = 365 * DAY;
 
-/// In ns.
+/// The durations that a clock is judged by, in nanoseconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ClockRules {
     pub idle: i64,

@@ -44,7 +44,7 @@ impl Preview {
 pub(crate) struct Provisional {
     /// The next due time of the preview, unless the operator has changed since.
     pub due: Option<i64>,
-    /// By identity.
+    /// The emitted results, keyed by a hash of their window or content.
     results: BTreeMap<u64, EmittedResult>,
 }
 

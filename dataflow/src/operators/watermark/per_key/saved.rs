@@ -154,7 +154,7 @@ impl PerKey {
 struct KeyRestore<'r> {
     /// Has the edit, and no parts.
     template: OperatorState,
-    /// By port.
+    /// Maps the stored columns of each input port to the current ones.
     columns: Vec<ColumnAlignment>,
     /// The number of operators so far.
     operators: usize,
