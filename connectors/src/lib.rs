@@ -40,6 +40,7 @@ mod inbox;
 mod input_units;
 mod io_threads;
 pub mod kafka;
+mod link_pings;
 pub mod message;
 pub mod mqtt;
 mod name_lookup;

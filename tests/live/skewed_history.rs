@@ -73,8 +73,7 @@ fn alarms_follow_the_clock_of_their_key() {
         for (high, expected) in [(0..0, &[][..]), (10..20, &[]), (30..45, &both), (60..70, &both)] {
             let directory = lagging(|second| if high.contains(&second) { 9 } else { 1 });
             let process = directory.run(&program, "");
-            // A lag of a minute is disorder to a file, so its end takes `lag` to the time of `ok`.
-            assert_eq!(changes(&data(&process)), [expected, &["lag raised"]].concat(), "{high:?}{settings}");
+            assert_eq!(changes(&data(&process)), expected, "{high:?}{settings}");
         }
     }
 }

@@ -16,17 +16,21 @@ use tokio_tungstenite::tungstenite::{Message, WebSocket};
 const NUMBERS: &str = "event N:\n    n: int\n";
 
 /// A server whose connections the test drives.
-struct ScriptedServer {
+pub struct ScriptedServer {
     listener: TcpListener,
     url: String,
 }
 
 impl ScriptedServer {
-    fn new() -> ScriptedServer {
+    pub fn new() -> ScriptedServer {
         let listener = TcpListener::bind("127.0.0.1:0").expect("loopback has free ports");
         listener.set_nonblocking(true).expect("it is a socket");
         let url = format!("ws://{}/feed?key=hush", listener.local_addr().expect("it is bound"));
         ScriptedServer { listener, url }
+    }
+
+    pub fn address(&self) -> String {
+        self.listener.local_addr().expect("it is bound").to_string()
     }
 
     /// Declares it as the connector `c`.
@@ -53,7 +57,7 @@ impl ScriptedServer {
         (WebSocket::from_raw_socket(stream, Role::Server, None), request)
     }
 
-    fn accept(&self) -> WebSocket<TcpStream> {
+    pub fn accept(&self) -> WebSocket<TcpStream> {
         self.accept_with_request().0
     }
 

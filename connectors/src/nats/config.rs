@@ -312,7 +312,7 @@ impl NatsConnection {
 
     /// Waits until the server has processed everything sent, and returns any permission error.
     pub async fn settle(&self) -> Result<(), StepFailure> {
-        // The library has no round trip that works without permissions, so wait briefly for a denial.
+        // The library does not report the answer to a ping, so wait briefly for a denial.
         const DENIAL_WAIT: Duration = Duration::from_millis(100);
         self.guard(async { self.client.flush().await.map_err(|error| ProbeStep::Connection.fails(error)) }).await?;
         tokio::time::timeout(DENIAL_WAIT, self.ended()).await.map_or(Ok(()), Err)

@@ -5,19 +5,23 @@ use super::subject::{Converter, overlaps};
 use crate::access::Resource;
 use crate::buffer_budget::BufferedBytes;
 use crate::connector::{
-    ConnectionState, LostMessages, MessageCounts, MessageSource, OpenConnectorSource, SourceHooks, SourceSetup,
-    SourceUnits,
+    Backlog, ConnectionState, LostMessages, MessageCounts, MessageSource, OpenConnectorSource, Pings, SourceHooks,
+    SourceSetup, SourceUnits,
 };
 use crate::error::OpenError;
 use crate::io_threads::{ConnectionTask, may_block};
+use crate::link_pings::LinkPings;
 use crate::message::{Message, Receipt};
 use crate::partitioned::Wake;
 use crate::probe::{ProbeStep, StepFailure};
 use crate::reconnect::{Attempts, CONNECT_LIMIT, StateCell};
+use async_nats::Subscriber;
 use futures_util::StreamExt;
 use futures_util::stream::select_all;
 use parking_lot::Mutex;
 use std::collections::VecDeque;
+use std::future::pending;
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
@@ -37,6 +41,13 @@ pub(super) struct SubscriberSetup {
     pub connect_timeout: Option<Duration>,
 }
 
+pub(super) struct Subscriptions {
+    /// One for each filter.
+    open: Vec<Subscriber>,
+    /// Draining it sends a PING and nothing else. The library has no other round trip that needs no permission.
+    ended: Option<Subscriber>,
+}
+
 #[derive(Default)]
 struct SubscriberBuffer {
     messages: VecDeque<Message>,
@@ -48,6 +59,7 @@ struct SubscriberBuffer {
 struct SharedSubscriber {
     buffer: Mutex<SubscriberBuffer>,
     state: StateCell,
+    pings: LinkPings,
     wake: Wake,
     lost: Box<dyn Fn(LostMessages) + Send + Sync>,
 }
@@ -89,7 +101,9 @@ impl SourceSetup for SubscriberSetup {
     fn open(self: Box<Self>, _position: u64, hooks: SourceHooks) -> Result<OpenConnectorSource, OpenError> {
         self.config.check_files()?;
         let SourceHooks { wake, state, lost, .. } = hooks;
-        let shared = Arc::new(SharedSubscriber { buffer: Mutex::default(), state: StateCell::new(state), wake, lost });
+        let pings = LinkPings::new(Duration::ZERO, wake.clone());
+        let shared =
+            Arc::new(SharedSubscriber { buffer: Mutex::default(), state: StateCell::new(state), pings, wake, lost });
         let of_task = shared.clone();
         let task = ConnectionTask::spawn(|_| async move {
             let mut attempts = Attempts::new(&self.config, self.connect_timeout);
@@ -112,41 +126,63 @@ impl SourceSetup for SubscriberSetup {
 }
 
 impl SubscriberSetup {
-    pub async fn subscribe(&self) -> Result<(NatsConnection, Vec<async_nats::Subscriber>), StepFailure> {
+    pub async fn subscribe(&self) -> Result<(NatsConnection, Subscriptions), StepFailure> {
         let connection = self.config.connect().await?;
-        let mut subscriptions = Vec::new();
-        for filter in self.filters.iter().cloned() {
-            let subscription = match self.queue_group.clone() {
-                Some(group) => connection.client.queue_subscribe(filter, group).await,
-                None => connection.client.subscribe(filter).await,
-            };
-            subscriptions.push(subscription.map_err(|error| ProbeStep::Topic.fails(error))?);
+        let mut ended = None;
+        if let Some(filter) = self.filters.first() {
+            let subscription = ended.insert(self.subscribe_to(filter, &connection).await?);
+            subscription.unsubscribe().await.map_err(|error| ProbeStep::Topic.fails(error))?;
+        }
+        let mut open = Vec::new();
+        for filter in &self.filters {
+            open.push(self.subscribe_to(filter, &connection).await?);
         }
         connection.settle().await?;
-        Ok((connection, subscriptions))
+        Ok((connection, Subscriptions { open, ended }))
+    }
+
+    async fn subscribe_to(&self, filter: &str, connection: &NatsConnection) -> Result<Subscriber, StepFailure> {
+        let subscription = match self.queue_group.clone() {
+            Some(group) => connection.client.queue_subscribe(filter.to_owned(), group).await,
+            None => connection.client.subscribe(filter.to_owned()).await,
+        };
+        subscription.map_err(|error| ProbeStep::Topic.fails(error))
     }
 
     async fn read(
         &self,
         connection: &NatsConnection,
-        subscriptions: Vec<async_nats::Subscriber>,
+        Subscriptions { open, ended }: Subscriptions,
         shared: &SharedSubscriber,
     ) -> StepFailure {
         // A queue group gets a message once, whichever of its subscriptions match.
         let earlier = |index| if self.queue_group.is_some() { &[] } else { &self.filters[..index] };
         let mut converters: Vec<_> =
-            (0..subscriptions.len()).map(|index| Converter::new(earlier(index), self.reads_headers)).collect();
-        let batches = subscriptions
+            (0..open.len()).map(|index| Converter::new(earlier(index), self.reads_headers)).collect();
+        let batches = open
             .into_iter()
             .enumerate()
             .map(|(index, subscription)| subscription.ready_chunks(READ_MESSAGES).map(move |batch| (index, batch)));
         let mut batches = select_all(batches);
+        let statistics = connection.client.statistics();
+        let mut pinging = pin!(async {
+            let Some(mut ended) = ended else { return pending().await };
+            loop {
+                shared.pings.due().await;
+                let traffic = || statistics.in_bytes.load(Ordering::Relaxed);
+                let received = || shared.buffer.lock().counts.received;
+                if let Err(error) = shared.pings.exchange(ended.drain(), traffic, received).await {
+                    return ProbeStep::Connection.fails(error);
+                }
+            }
+        });
         let mut reported = None;
         loop {
             let (index, batch) = tokio::select! {
                 biased;
                 Some(batch) = batches.next() => batch,
                 failure = connection.ended() => return failure,
+                failure = &mut pinging => return failure,
             };
             let messages = batch.into_iter().filter_map(|message| converters[index].convert(message));
             let lost = shared.push(messages, connection.dropped.swap(0, Ordering::Relaxed));
@@ -193,10 +229,19 @@ impl MessageSource for NatsSubscriber {
             buffer.messages.drain(..count).collect()
         };
         buffer.bytes -= messages.iter().map(|message| message.payload.len()).sum::<usize>();
+        self.shared.pings.note_taken(messages.len());
         messages
     }
 
     fn acknowledge(&self, _receipts: &mut dyn Iterator<Item = Receipt>) {}
+
+    fn backlog(&self) -> Backlog {
+        self.shared.pings.backlog()
+    }
+
+    fn pings(&self) -> Option<&dyn Pings> {
+        Some(&self.shared.pings)
+    }
 
     fn has_missed_messages(&self) -> bool {
         true

@@ -2,28 +2,37 @@
 
 use super::client::{FrameWriter, WebSocketClient, until_ended};
 use crate::access::Resource;
-use crate::connector::{ConnectionState, MessageCounts, MessageSource, OpenConnectorSource, SourceHooks, SourceSetup};
+use crate::connector::{
+    Backlog, ConnectionState, MessageCounts, MessageSource, OpenConnectorSource, Pings, SourceHooks, SourceSetup,
+};
 use crate::error::{OpenError, TransportError};
 use crate::inbox::PayloadInbox;
 use crate::io_threads::ConnectionTask;
+use crate::link_pings::LinkPings;
 use crate::message::{Message, Receipt};
 use crate::reconnect::{CONNECT_LIMIT, StateCell};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::sync::Notify;
 
 /// How long to wait for the server to answer the closing handshake.
 const CLOSE_WAIT: Duration = Duration::from_secs(1);
+/// Public servers ban clients that send more than a few frames a second.
+const MIN_PING_INTERVAL: Duration = Duration::from_millis(500);
 
 struct WebSocketSource {
     shared: Arc<SharedFeed>,
     task: ConnectionTask,
+    answers_pings: bool,
 }
 
 struct SharedFeed {
     inbox: PayloadInbox,
     state: StateCell,
     closing: Notify,
+    pings: LinkPings,
+    pongs: AtomicU64,
 }
 
 impl SourceSetup for WebSocketClient {
@@ -45,10 +54,16 @@ impl SourceSetup for WebSocketClient {
 
     fn open(self: Box<Self>, _position: u64, hooks: SourceHooks) -> Result<OpenConnectorSource, OpenError> {
         self.target.check_tls()?;
-        let inbox = PayloadInbox::new(self.to_string().into(), hooks.wake);
-        let shared = Arc::new(SharedFeed { inbox, state: StateCell::new(hooks.state), closing: Notify::new() });
+        let shared = Arc::new(SharedFeed {
+            inbox: PayloadInbox::new(self.to_string().into(), hooks.wake.clone()),
+            state: StateCell::new(hooks.state),
+            closing: Notify::new(),
+            pings: LinkPings::new(MIN_PING_INTERVAL, hooks.wake),
+            pongs: AtomicU64::new(0),
+        });
+        let answers_pings = self.keep_alive.is_some() && self.heartbeat.is_none();
         let task = ConnectionTask::spawn(|_| follow(*self, shared.clone())).map_err(OpenError::Spawn)?;
-        Ok(OpenConnectorSource::Messages(Arc::new(WebSocketSource { shared, task })))
+        Ok(OpenConnectorSource::Messages(Arc::new(WebSocketSource { shared, task, answers_pings })))
     }
 }
 
@@ -59,8 +74,8 @@ async fn follow(client: WebSocketClient, shared: Arc<SharedFeed>) {
             Ok((mut reader, writer)) => {
                 attempts.connected();
                 shared.state.set(ConnectionState::Connected);
-                let reading = reader.read(Some(&shared.inbox), || ());
-                until_ended(reading, ping_until_closed(writer, &shared.closing)).await.into()
+                let reading = reader.read(Some(&shared.inbox), || _ = shared.pongs.fetch_add(1, Ordering::Relaxed));
+                until_ended(reading, ping_until_closed(writer, &shared)).await.into()
             }
             Err(interruption) => interruption,
         };
@@ -70,22 +85,35 @@ async fn follow(client: WebSocketClient, shared: Arc<SharedFeed>) {
     }
 }
 
-async fn ping_until_closed(mut writer: FrameWriter, closing: &Notify) -> Result<(), TransportError> {
+async fn ping_until_closed(mut writer: FrameWriter, shared: &SharedFeed) -> Result<(), TransportError> {
+    let received = || shared.inbox.counts().received;
+    let traffic = || received() + shared.pongs.load(Ordering::Relaxed);
     loop {
         tokio::select! {
             () = writer.ping_due() => writer.ping().await?,
             message = writer.heartbeat_due() => writer.send_heartbeat(message).await?,
-            () = closing.notified() => return writer.close().await,
+            () = shared.pings.due() => shared.pings.exchange(writer.ping(), traffic, received).await?,
+            () = shared.closing.notified() => return writer.close().await,
         }
     }
 }
 
 impl MessageSource for WebSocketSource {
     fn receive(&self, limit: usize) -> Vec<Message> {
-        self.shared.inbox.receive(limit)
+        let messages = self.shared.inbox.receive(limit);
+        self.shared.pings.note_taken(messages.len());
+        messages
     }
 
     fn acknowledge(&self, _receipts: &mut dyn Iterator<Item = Receipt>) {}
+
+    fn backlog(&self) -> Backlog {
+        self.shared.pings.backlog()
+    }
+
+    fn pings(&self) -> Option<&dyn Pings> {
+        if self.answers_pings { Some(&self.shared.pings) } else { None }
+    }
 
     fn has_missed_messages(&self) -> bool {
         true

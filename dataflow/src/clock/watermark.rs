@@ -267,6 +267,14 @@ impl Watermark {
         stragglers
     }
 
+    /// Returns the clock of a source without timestamps. Absences follow the wall clock only as far as it has listened.
+    fn wall_clock(&self, chunk: &Chunk, source: u32, wall: i64) -> i64 {
+        match (self.backlog_delay, &chunk.backlog_ends, &chunk.listening) {
+            (Some(_), Some(_), Some(_)) => wall.min(chunk.listened(source).until),
+            _ => wall,
+        }
+    }
+
     fn strict_over<'c>(&self, chunk: &'c Chunk) -> Progress<'c> {
         let own = chunk.source;
         let mut bound = FOREVER;
@@ -291,7 +299,7 @@ impl Watermark {
                     continue;
                 }
                 match chunk.idle.as_deref().and_then(|idle| idle.get(source as usize)) {
-                    Some(IdleClock::AtWallClock(time)) => clock = clock.max(*time),
+                    Some(IdleClock::AtWallClock(time)) => clock = clock.max(self.wall_clock(chunk, source, *time)),
                     Some(IdleClock::Idle) if source != own => continue,
                     Some(IdleClock::RunsOn(time)) if source != own => {
                         idle_watermark = Some(idle_watermark.unwrap_or(FOREVER).min(time.saturating_sub(term.delay)));
@@ -312,7 +320,8 @@ impl Watermark {
         let bound = self.producers.iter().filter_map(|terms| Watermark::while_idle(terms, chunk)).fold(bound, i64::min);
         let bound = self.terms.iter().map(|term| sub(self.front, term.delay)).fold(bound, i64::min);
         let idle_clock = match chunk.idle.as_deref().and_then(|idle| idle.get(own as usize)) {
-            Some(IdleClock::RunsOn(time) | IdleClock::AtWallClock(time)) => *time,
+            Some(IdleClock::RunsOn(time)) => *time,
+            Some(IdleClock::AtWallClock(time)) => self.wall_clock(chunk, own, *time),
             _ => NEVER,
         };
         let reads = |source| self.reads(source);

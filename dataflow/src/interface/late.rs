@@ -19,7 +19,7 @@ use crate::decode::DeadRecord;
 use crate::encode::Encoder;
 use crate::interface::OperatorContext;
 use crate::observe::trace::TracePoint;
-use rarog_plan::plan::{NodeId, Op, Plan};
+use rarog_plan::plan::{NodeId, Op, Plan, RecordOrder};
 use rarog_plan::value::Value;
 use rarog_plan::value::text::to_text;
 use std::cell::RefCell;
@@ -173,13 +173,18 @@ impl OperatorContext {
                  longer; {read}"
             );
         };
+        let cause = match (&self.node().op, self.plan().record_order(self.node)) {
+            (Op::Sequence(_), RecordOrder::SortedOrByKey | RecordOrder::ByKey) => {
+                "its key has a later record, or the deadline that it would start has passed"
+            }
+            _ => "everything it could affect is already closed",
+        };
         let moved = match movers.borrow().of_late(chunk, index, time, self.plan()) {
             Some((clock, record)) => format!(": the clock is at {} since {record}", to_text(&Value::Time(clock))),
             None => String::new(),
         };
         format!(
-            "everything it could affect is already closed{moved}; .watermark(out_of_order: d) waits longer, per: \
-             gives each device its own clock, and {read}"
+            "{cause}{moved}; .watermark(out_of_order: d) waits longer, per: gives each device its own clock, and {read}"
         )
     }
 }

@@ -52,7 +52,7 @@ use history::HistoryRun;
 use loading::TableLoad;
 use parking_lot::Mutex;
 use peers::{CheckpointNeed, Peers};
-use positions::BarrierPositions;
+use positions::{BarrierPositions, PendingPosition};
 use rarog_connectors::connector::{ConnectionState, IncidentHook, MessageSource};
 use rarog_connectors::message::Receipt;
 use rarog_dataflow::batch::disorder::Disorder;
@@ -510,12 +510,16 @@ impl LiveIntake {
         BarrierPositions {
             checkpoints: self.parts.checkpoints.clone(),
             member: self.member().map(Arc::downgrade),
-            position: LivePosition { ended, ..state.position.clone() },
-            last_times: state.carry_chains.iter().map(TimeCarryChain::last_time).collect(),
-            clocks: self.clocks.clone(),
+            position: PendingPosition {
+                known: LivePosition { ended, ..state.position.clone() },
+                earlier: std::mem::take(&mut state.tickets.decoding),
+                ongoing: state.tickets.decoding.clone(),
+                last_times: state.carry_chains.iter().map(TimeCarryChain::last_time).collect(),
+                clocks: self.clocks.clone(),
+                readings: self.decoder.readings().clone(),
+            },
             progress: self.parts.progress.clone(),
             taken: state.taken.clone(),
-            readings: self.decoder.readings().clone(),
         }
     }
 

@@ -4,6 +4,7 @@ use super::clocks::SourceClocks;
 use super::peers::Peers;
 use crate::checkpoint::{Checkpoints, InputPosition, LivePosition};
 use crate::output::delivery::progress::DeliveryProgress;
+use crossbeam_utils::sync::WaitGroup;
 use parking_lot::Mutex;
 use rarog_connectors::message::Receipt;
 use rarog_dataflow::decode::{LastTime, TopicReadings};
@@ -13,24 +14,42 @@ use std::sync::{Arc, Weak};
 pub(super) struct BarrierPositions {
     pub checkpoints: Option<Arc<Checkpoints>>,
     pub member: Option<Weak<dyn Peers>>,
-    pub position: LivePosition,
-    pub last_times: Vec<LastTime>,
-    pub clocks: Arc<Mutex<SourceClocks>>,
+    pub position: PendingPosition,
     pub progress: Arc<DeliveryProgress>,
     pub taken: Vec<Receipt>,
+}
+
+/// A position that lacks what the chunks before it will show when they are decoded.
+pub(super) struct PendingPosition {
+    pub known: LivePosition,
+    /// The chunks since the previous barrier, and that barrier.
+    pub earlier: WaitGroup,
+    /// Its own place in the group of the next barrier.
+    pub ongoing: WaitGroup,
+    pub last_times: Vec<LastTime>,
+    pub clocks: Arc<Mutex<SourceClocks>>,
     pub readings: Arc<TopicReadings>,
 }
 
-/// Completes and publishes the barrier positions. The chunk must be decoded, and earlier chunks must not depend on it
-/// to finish decoding.
-pub(super) fn settle(positions: BarrierPositions, chunk: u64) {
-    let BarrierPositions { checkpoints, member, mut position, last_times, clocks, progress, taken, readings } =
-        positions;
-    position.codecs = readings.save();
-    clocks.lock().save(&mut position);
-    for (source, last_time) in position.sources.iter_mut().zip(last_times) {
-        source.time = last_time.time();
+impl PendingPosition {
+    /// Blocks until the earlier chunks are decoded.
+    pub fn complete(self) -> LivePosition {
+        let PendingPosition { known: mut position, earlier, ongoing, last_times, clocks, readings } = self;
+        earlier.wait();
+        drop(ongoing);
+        position.codecs = readings.save();
+        clocks.lock().save(&mut position);
+        for (source, last_time) in position.sources.iter_mut().zip(last_times) {
+            source.time = last_time.time();
+        }
+        position
     }
+}
+
+/// Completes and publishes the barrier positions. Earlier chunks must not depend on this one to finish decoding.
+pub(super) fn settle(positions: BarrierPositions, chunk: u64) {
+    let BarrierPositions { checkpoints, member, position, progress, taken } = positions;
+    let position = position.complete();
     progress.taken(chunk, taken);
     let Some(member) = member else {
         if let Some(checkpoints) = checkpoints {

@@ -288,3 +288,17 @@ fn timestamp_at_the_wall_clock_is_a_timestamp() {
         assert_eq!(intake.is_by_arrival(), Some(is_untimed));
     }
 }
+
+#[test]
+fn barrier_has_the_clock_of_a_chunk_that_another_thread_decodes() {
+    let (intake, sessions) = absence("one", Clock::Virtual(virtual_clock()));
+    sessions[0].deliver("a", r#"{"ts":1700000060000}"#);
+    let PullResult::Chunk(decode) = intake.pull() else { panic!("it has a message") };
+    let barrier = intake.positions(&mut intake.state.lock(), false);
+    std::thread::spawn(move || {
+        // A barrier that does not wait overtakes it.
+        std::thread::sleep(Duration::from_millis(100));
+        decode()
+    });
+    assert_eq!(barrier.position.complete().sources[0].clock, Some(1_700_000_060_000_000_000));
+}

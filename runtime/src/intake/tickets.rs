@@ -10,6 +10,7 @@ use super::{IntakeState, LiveIntake, Phase, ticker};
 use crate::order::{ClockRange, InputWait, OrderNeed, SourceReport, UnitState};
 use crate::output::delivery::progress::ChunkOrigin;
 use crate::source::{ChunkBody, OpenSource};
+use crossbeam_utils::sync::WaitGroup;
 use rarog_dataflow::batch::{Chunk, ChunkSender, Timing};
 use rarog_dataflow::decode::DecodedChunk;
 use rarog_dataflow::rt::PullResult;
@@ -32,6 +33,8 @@ pub(super) struct Tickets {
     pub sequencer: Option<Box<Sequencer>>,
     /// The input that waits for its ticket, with its inlet.
     requested: VecDeque<(u32, ChunkBody)>,
+    /// The chunks since the last barrier that are not decoded yet.
+    pub decoding: WaitGroup,
     is_time_requested: bool,
     is_barrier_requested: bool,
     /// The end of the linger period after a small chunk.
@@ -345,9 +348,15 @@ impl LiveIntake {
             }
             self.cut(state, chunk, inlet, body, now)
         };
-        match (self.member(), pulled) {
-            (Some(member), PullResult::Chunk(decode)) => self.for_peers(state, member.clone(), source, share, decode),
-            (_, pulled) => pulled,
+        let PullResult::Chunk(decode) = pulled else { return pulled };
+        let ongoing = state.tickets.decoding.clone();
+        let decode = Box::new(move || {
+            let _ongoing = ongoing;
+            decode()
+        });
+        match self.member() {
+            Some(member) => self.for_peers(state, member.clone(), source, share, decode),
+            None => PullResult::Chunk(decode),
         }
     }
 

@@ -33,24 +33,20 @@ impl FileTime {
         FileTime { highest: NEVER, panel: Some(Panel { keys: Vec::new(), time: NEVER }) }
     }
 
-    /// Takes these timestamps if the file stays in order with them.
-    pub fn read_in_order(&mut self, stamps: &[i64]) -> bool {
-        let mut highest = self.highest;
-        let is_near = |stamp: &i64| {
-            highest = highest.max(*stamp);
-            *stamp >= highest.saturating_sub(MINUTE)
-        };
-        let is_ordered = self.panel.is_none() && stamps.iter().all(is_near);
-        if is_ordered {
-            self.highest = highest;
+    /// Takes these timestamps if each is the time of the file at its record.
+    pub fn read_sorted(&mut self, stamps: &[i64]) -> bool {
+        let is_sorted = self.panel.is_none() && std::iter::once(&self.highest).chain(stamps).is_sorted();
+        if is_sorted && let Some(last) = stamps.last() {
+            self.highest = *last;
         }
-        is_ordered
+        is_sorted
     }
 
     /// Takes a record, and returns the time of the file at it.
     pub fn read(&mut self, key: u64, stamp: i64) -> i64 {
-        if self.read_in_order(&[stamp]) {
-            return stamp;
+        if self.panel.is_none() && stamp >= self.highest.saturating_sub(MINUTE) {
+            self.highest = self.highest.max(stamp);
+            return self.highest;
         }
         let Panel { keys, time } = self.panel.get_or_insert(Panel { keys: Vec::new(), time: NEVER });
         let floor = if keys.len() == PANEL { *time } else { NEVER };
@@ -69,9 +65,6 @@ impl FileTime {
 
     /// Returns the time that a key has at the end.
     pub fn end_of(&self, clock: &KeyClock) -> i64 {
-        match &self.panel {
-            None => self.highest.max(clock.time),
-            Some(panel) => clock.at_wall_clock(panel.time),
-        }
+        clock.at_wall_clock(self.panel.as_ref().map_or(self.highest, |panel| panel.time))
     }
 }

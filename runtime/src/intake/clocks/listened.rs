@@ -1,4 +1,5 @@
-//! Finds the time before which everything that was sent to a source is in chunks, for per-key clocks (ADR 59).
+//! Finds the time before which everything that was sent to a source is in chunks, for per-key clocks (ADR 59) and
+//! for the absences of sources without timestamps.
 //!
 //! The proof is the answer to a ping, or the end offsets of a log. A source that knows no backlog is believed if it is still empty
 //! a moment later, because this process may have been frozen.
@@ -31,9 +32,15 @@ impl SourceClocks {
         }
     }
 
+    /// Returns whether chunks say up to when each source has listened.
+    pub(super) fn states_listening(&self) -> bool {
+        let is_pinged = |source: &SourceClock| source.endpoint.is_some_and(|of| self.endpoints[of].ping.is_some());
+        self.has_key_clocks || self.sources.iter().any(|source| source.needs_live_link() && is_pinged(source))
+    }
+
     /// Called after the input has been polled.
     pub fn note_listening(&mut self, now: Instant) {
-        for index in 0..if self.has_key_clocks { self.sources.len() } else { 0 } {
+        for index in 0..if self.states_listening() { self.sources.len() } else { 0 } {
             let proof = self.proof(index, now).map(|at| self.wall(at));
             let SourceClock { listened, undecoded, .. } = &mut self.sources[index];
             listened.proof = listened.proof.or(proof.map(|time| (time, listened.decoded + u64::from(*undecoded))));

@@ -1,7 +1,7 @@
 //! Decides when to ping a server. Silence counts only up to its last answer, so a stalled link advances nothing.
 //!
-//! The clock of a source without timestamps is the wall clock, which waits for no answer. If one is overdue, a backlog
-//! begins instead, and absences wait for that.
+//! The clock of a source without timestamps is the wall clock, so only its absences wait for an answer. If that is overdue,
+//! a backlog begins, whose messages can still cancel them.
 
 use super::source::SourceClock;
 use super::{EndpointClock, SourceClocks, tick_interval};
@@ -109,13 +109,16 @@ impl SourceClocks {
         let is_stalled = |source: &SourceClock| {
             let Some(connected) = source.connection.up_since() else { return false };
             let limit = QUIET + tick_interval(now - source.last) + ANSWER_LIMIT;
-            source.needs_live_link() && source.backlog == Backlog::Read && now - endpoint.heard.max(connected) >= limit
+            source.needs_live_link()
+                && source.backlog != Backlog::Unread
+                && now - endpoint.heard.max(connected) >= limit
         };
         let needs_answer =
             |source: &SourceClock, answered: Instant| match now.checked_duration_since(source.idle_since()) {
                 _ if now - endpoint.heard >= QUIET => true,
                 // A busy source has quiet keys.
                 _ if self.has_key_clocks && now - ping.sent >= QUIET.min(source.idle_after / 4) => true,
+                _ if source.needs_live_link() => now - answered >= tick_interval(now - source.last) / 2,
                 _ if source.latest_timing == Timing::Arrival => false,
                 Some(silence) => ping.sent < source.idle_since() || now - answered >= tick_interval(silence) / 2,
                 None => false,

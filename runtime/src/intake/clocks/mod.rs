@@ -206,6 +206,7 @@ impl SourceClocks {
 
     /// Returns the report on each source that this member reads, without the backlog end.
     pub(crate) fn reports(&self, now: Instant) -> impl Iterator<Item = Option<SourceReport>> {
+        let states_listening = self.states_listening();
         self.sources.iter().enumerate().map(move |(index, source)| {
             // The topics of a session are paused together.
             let of_endpoint =
@@ -219,7 +220,7 @@ impl SourceClocks {
                 state: source.state(now, self.hold),
                 front: source.front.or_else(of_endpoint).unwrap_or(NEVER),
                 backlog_end: None,
-                listened: (self.has_key_clocks && !source.reader.is_remote()).then(|| self.listened(source)),
+                listened: (states_listening && !source.reader.is_remote()).then(|| self.listened(source)),
                 outage: if source.reader.is_remote() {
                     None
                 } else {

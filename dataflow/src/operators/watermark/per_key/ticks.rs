@@ -80,7 +80,7 @@ impl TickPorts {
         let inputs: Vec<_> =
             self.all.iter().filter_map(|(port, key)| Some((ports.get(*port)?.as_ref()?, *key))).collect();
         if let [(rows, _)] = inputs[..]
-            && file.read_in_order(&rows.time)
+            && file.read_sorted(&rows.time)
         {
             return Vec::new();
         }
