@@ -84,6 +84,8 @@ pub enum Incident {
     /// A sink has refused all of its latest outputs, until [`Incident::Accepting`].
     Refusing(String),
     Accepting,
+    /// A total waits for a device whose clock is behind.
+    LaggingKey(String),
 }
 
 /// May block.

@@ -79,7 +79,7 @@ impl LexedSource<'_> {
 fn is_implicit(plan: &Plan, id: NodeId) -> bool {
     let node = &plan.nodes[id as usize];
     match node.op {
-        Op::Input(_) | Op::Retype(_) | Op::Reorder { .. } | Op::Emit => true,
+        Op::Input(_) | Op::Retype(_) | Op::Reorder { .. } | Op::Clocks(_) | Op::Emit => true,
         Op::Table(ref table) => table.is_view,
         _ => plan.filters_table_records(node),
     }

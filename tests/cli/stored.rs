@@ -55,7 +55,7 @@ fn wait_for<T>(what: &str, mut poll: impl FnMut() -> Option<T>) -> T {
 }
 
 /// Interrupted runs on `input.jsonl`: the program, and the folder of its checkpoint.
-const FILE_RUNS: [(&str, &str); 13] = [
+const FILE_RUNS: [(&str, &str); 17] = [
     ("operators.vpl", "on-file"),
     ("tables.vpl", "on-file-tables"),
     ("tables.vpl", "0.2.0/on-file-tables"),
@@ -69,6 +69,10 @@ const FILE_RUNS: [(&str, &str); 13] = [
     ("0.5.0/deadlines.vpl", "0.6.0/deadlines"),
     ("0.5.0/deadlines.vpl", "0.6.0/spilled"),
     ("0.6.0/deadlines.vpl", "0.6.0/tolerance"),
+    ("0.6.0/held.vpl", "0.6.0/held"),
+    ("0.6.0/clocks.vpl", "0.6.0/clocks"),
+    ("0.6.0/clocks.vpl", "0.6.0/clocks-spilled"),
+    ("0.6.0/keys.vpl", "0.6.0/clocks-resident"),
 ];
 
 /// Interrupted runs with per-key clocks: the program, its input, and the folder of its checkpoint.

@@ -81,6 +81,22 @@ fn status_names_the_key_whose_clock_has_jumped() {
 }
 
 #[test]
+fn status_names_the_key_that_a_total_waits_for() {
+    let directory = Directory::new();
+    let door = free_port();
+    let program = format!(
+        "connector door = http(port: {door})\nevent E: ts: timestamp, k: str\n\
+         stream In = E .from(door) .watermark(per: k)\nstream Total = In .window(1m) .aggregate(n: count()) .emit(n)"
+    );
+    let (_process, port) = start(&directory, &program);
+    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_secs();
+    let lagging = |(key, lag): (&str, u64)| format!("{}\n", json!({"ts": now - lag, "k": key}));
+    send(door, "/", &[("fan", 0), ("pump", 360), ("meter", 120), ("skipped", 7200)].map(lagging).concat());
+    let status = wait_for_output(port, &["status"], "totals over stream In wait for");
+    assert!(status.contains("k \"pump\", whose clock is 6m"), "{status}");
+}
+
+#[test]
 fn why_stalled_reports_the_watermark_of_the_operators() {
     let directory = Directory::new();
     let door = free_port();

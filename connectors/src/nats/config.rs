@@ -49,6 +49,8 @@ pub(super) struct NatsConfig {
     login: NatsLogin,
     tls: TlsFiles,
     pub requires_tls: bool,
+    /// A connection is replaced after three of these without an answer.
+    pub ping_interval: Duration,
     name: String,
     /// The subject in the URL.
     pub subject: Option<String>,
@@ -115,6 +117,7 @@ impl NatsConfig {
                 || tls != TlsFiles::default()
                 || urls.iter().any(|url| url.scheme == "tls"),
             tls,
+            ping_interval: REQUEST_LIMIT,
             name,
             subject: of_url(|url| Some(url.path.clone()).filter(|path| !path.is_empty())),
             domain: name_in_subject(settings, "domain")?,
@@ -202,8 +205,10 @@ impl NatsConfig {
         };
         let mut options = self.login_options().await?.name(&self.name).event_callback(on_event);
         options = options.ignore_discovered_servers().retain_servers_order().max_reconnects(addresses.len());
-        options =
-            options.connection_timeout(SERVER_LIMIT).request_timeout(Some(REQUEST_LIMIT)).ping_interval(REQUEST_LIMIT);
+        options = options
+            .connection_timeout(SERVER_LIMIT)
+            .request_timeout(Some(REQUEST_LIMIT))
+            .ping_interval(self.ping_interval);
         options = options.subscription_capacity(SUBSCRIPTION_CAPACITY).tls_server_name(host);
         options = if self.requires_tls { options.require_tls(true) } else { options.tls_optional() };
         match self.tls.pinning_client(true) {
@@ -272,7 +277,10 @@ fn denied_subject(event: &Event) -> Option<String> {
 
 fn failure_of(event: Event) -> Option<StepFailure> {
     Some(match event {
-        Event::Disconnected | Event::Closed => TransportError::Closed.into(),
+        Event::Disconnected => {
+            ProbeStep::Connection.fails("the connection has ended, or the server has answered no ping")
+        }
+        Event::Closed => TransportError::Closed.into(),
         Event::ServerError(ServerError::AuthorizationViolation) => {
             ProbeStep::Login.fails("the login is no longer valid")
         }

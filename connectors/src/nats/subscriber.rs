@@ -29,6 +29,8 @@ use std::time::{Duration, Instant};
 const BUFFER_LIMIT: usize = 200_000;
 const BUFFER_LIMIT_BYTES: usize = 64 << 20;
 const READ_MESSAGES: usize = 1024;
+/// A stalled connection is kept for a minute, because its messages are lost with it.
+const PING_INTERVAL: Duration = Duration::from_secs(20);
 /// Losses are reported at most this often.
 const LOSS_INTERVAL: Duration = Duration::from_secs(10);
 
@@ -98,8 +100,9 @@ impl SourceSetup for SubscriberSetup {
         SourceUnits::Whole
     }
 
-    fn open(self: Box<Self>, _position: u64, hooks: SourceHooks) -> Result<OpenConnectorSource, OpenError> {
+    fn open(mut self: Box<Self>, _position: u64, hooks: SourceHooks) -> Result<OpenConnectorSource, OpenError> {
         self.config.check_files()?;
+        self.config.ping_interval = PING_INTERVAL;
         let SourceHooks { wake, state, lost, .. } = hooks;
         let pings = LinkPings::new(Duration::ZERO, wake.clone());
         let shared =

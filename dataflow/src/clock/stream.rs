@@ -1,8 +1,7 @@
 //! The time of an operator that has one watermark.
 
 use super::history::StreamHistory;
-use super::keys::front::Front;
-use super::keys::side_inputs::side_inputs;
+use super::keys::front::AwaitedFronts;
 use super::outage_log::OutageLog;
 use super::tolerance::Tolerance;
 use super::{ClockContext, LookupProgress, Progress, SavedWatermark, Watermark, WatermarkSpan};
@@ -25,8 +24,7 @@ pub(crate) struct StreamClock {
     outage_log: OutageLog,
     /// The gaps of `outages` and `outage_log`, including the open ones.
     gaps: Gaps,
-    /// The latest [`Front`] of each side input.
-    fronts: Vec<i64>,
+    fronts: AwaitedFronts,
 }
 
 struct LookupClocks {
@@ -179,17 +177,13 @@ impl StreamClock {
             outages: Outages::default(),
             outage_log: OutageLog::default(),
             gaps: Gaps::default(),
-            fronts: vec![NEVER; side_inputs(context.plan, context.node, context.mode).len()],
+            fronts: AwaitedFronts::new(context),
         })
     }
 
     /// Takes the rows of the side inputs, which precede all others of their chunk.
     pub fn follow_fronts(&mut self, chunk: &Chunk, ports: &[Option<Rows>]) {
-        for (port, front) in self.fronts.iter_mut().enumerate() {
-            let sent = ports.get(port).and_then(Option::as_ref).map(|rows| Front::of_rows(rows).time());
-            *front = sent.or(chunk.advanced_to()).unwrap_or(*front);
-        }
-        self.watermark.front = self.fronts.iter().copied().min().unwrap_or(FOREVER);
+        self.watermark.front = self.fronts.follow(chunk, ports, &self.watermark);
     }
 
     pub fn watermark(&self) -> i64 {

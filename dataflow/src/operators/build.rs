@@ -55,7 +55,7 @@ pub(super) fn build_operator(context: &OperatorContext) -> Result<Box<dyn Operat
             Box::new(print::Log::new(level.clone(), message.as_ref(), data.as_ref(), context))
         }
         Op::Alert { .. } => Box::new(alert::Alert),
-        Op::Send { .. } | Op::Emit => Box::new(PassThrough),
+        Op::Send { .. } | Op::Emit | Op::Clocks(_) => Box::new(PassThrough),
         Op::Table(table) => Box::new(table::Table::new(table, context)),
         Op::Lookup(lookup) => Box::new(lookup::Lookup::new(lookup, context)),
         Op::Changes(changes) => Box::new(table::changes::TableChanges::new(changes, context)),

@@ -68,7 +68,10 @@ pub(super) fn render<'scope>(
     let mut graph = GraphBuilder { scope, shared, job, readers, source, chunks, rendered, indexes: HashMap::new() };
     let mut collected = CollectorInputs::new(shared.clone());
     let mut done = vec![false; shared.plan.nodes.len()];
-    for (id, node) in (0..).zip(&shared.plan.nodes) {
+    let mut nodes = Vec::from_iter((0..).zip(&shared.plan.nodes));
+    // Clocks come last in a plan, but the operators that wait for them need their edges.
+    nodes.sort_by_key(|(id, node)| if let Op::Clocks(_) = node.op { node.inputs[0] } else { *id });
+    for (id, node) in nodes {
         let (chain, last) = match node.op {
             _ if done[id as usize] => continue,
             Op::Input(input) => (vec![id], graph.input(Some(input as usize))),

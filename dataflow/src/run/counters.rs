@@ -1,6 +1,6 @@
 //! The totals of a run.
 
-use crate::clock::ClockJumps;
+use crate::clock::{ClockJumps, LaggingKeys};
 use crate::observe::gauge::OperatorCounts;
 use crate::observe::trace::RunEndCounts;
 use parking_lot::Mutex;
@@ -54,6 +54,7 @@ pub struct Counters {
     pub split_keys: AtomicU64,
     /// The keys whose clocks have jumped.
     pub clock_jumps: ClockJumps,
+    pub lagging_keys: LaggingKeys,
     pub late: AtomicU64,
     /// Windows, sessions and incomplete count windows that were open when the run was stopped.
     pub discarded: AtomicU64,

@@ -120,9 +120,11 @@ impl LivePipeline {
     /// Returns the recent incidents on all of its workers, each with its endpoint. Secrets are not redacted.
     pub fn incidents(&self) -> Vec<(String, Incident)> {
         let of_secondaries = self.primary().into_iter().flat_map(|(_, primary)| primary.incidents());
-        let jumps = self.env().counters.clock_jumps.recent(RECENT).into_iter();
-        let jumps = jumps.map(|text| ("per-key clocks".to_owned(), Incident::ClockJump(text)));
-        self.incidents.recent(Instant::now()).into_iter().chain(of_secondaries).chain(jumps).collect()
+        let counters = &self.env().counters;
+        let jumps = counters.clock_jumps.recent(RECENT).into_iter().map(Incident::ClockJump);
+        let lags = counters.lagging_keys.current().into_iter().map(Incident::LaggingKey);
+        let of_clocks = jumps.chain(lags).map(|incident| ("per-key clocks".to_owned(), incident));
+        self.incidents.recent(Instant::now()).into_iter().chain(of_secondaries).chain(of_clocks).collect()
     }
 
     pub fn redact(&self, text: &str) -> String {

@@ -77,7 +77,10 @@ impl From<WiringError> for PipelineError {
 
 impl From<InputError> for PipelineError {
     fn from(error: InputError) -> PipelineError {
-        PipelineError::Unusable(error.to_string())
+        match error {
+            InputError::OutOfOrder { .. } => PipelineError::Failed(error.to_string()),
+            _ => PipelineError::Unusable(error.to_string()),
+        }
     }
 }
 

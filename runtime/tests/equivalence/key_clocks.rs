@@ -456,3 +456,46 @@ stream Updates = Latest.changes() .emit(k: key, total: after.total) .to(broker, 
         run.assert_ids_identify_results();
     });
 }
+
+const TOTAL_OF_EVENTS: &str = "stream Total = In .window(1m) .aggregate(n: count()) .emit(n)";
+
+#[test]
+fn fleet_total_of_events_waits_for_the_end_of_a_file() {
+    let streams = format!("stream In = Reading .watermark(per: k)\n{TOTAL_OF_EVENTS}");
+    let events = [reading(10, "a", 0), reading(370, "a", 0), reading(10, "b", 0), reading(430, "a", 0)];
+    assert_eq!(replay(&streams, &events), ["60 2", "420 1", "480 1"]);
+}
+
+/// The clock of `slow` lags by 6 min, and that of `fast` is a day ahead. That also teaches the total a tolerance of a minute. A
+/// restart falls between two reports of `slow`.
+#[test]
+fn fleet_total_of_events_waits_for_a_lagging_key() {
+    let streams =
+        format!("{READING}\nstream In = Reading .from(broker, topic: \"t0\") .watermark(per: k)\n{TOTAL_OF_EVENTS}");
+    for workers in [1, 2] {
+        Scenario::check_timed(Connector::Kafka, &streams, workers, |run| {
+            run.start();
+            for time in (6 * MINUTE..=16 * MINUTE).step_by(5) {
+                run.skip_to(time);
+                if time % MINUTE == 0 {
+                    run.publish(0, reading(time - 6 * MINUTE, "slow", 0));
+                }
+                run.publish(0, reading(time, "right", 0));
+                run.publish(0, reading(time + 24 * HOUR, "fast", 0));
+                if time == 10 * MINUTE + 20 {
+                    run.stop();
+                    run.start();
+                }
+            }
+            assert_eq!(run.results("n"), json!([1, 1, 1, 1, 1, 1, 13, 13]));
+        });
+    }
+}
+
+#[test]
+fn fleet_key_that_lags_by_less_than_a_minute_is_not_raised_by_the_end_of_a_file() {
+    let streams = "stream S = Reading .watermark(per: k) .partition_by(k) .alarm(silent: 15s) .emit(k, alarm)";
+    let round = |time: i64| [reading(time + 40, "right", 0), reading(time, "slow", 0)];
+    let events = [reading(0, "dead", 0)].into_iter().chain((0..30).step_by(5).flat_map(round));
+    assert_eq!(replay(streams, &Vec::from_iter(events)), ["15 dead raised"]);
+}

@@ -4,8 +4,6 @@
 use crate::case::Case;
 use crate::case::features::keyed_features;
 use crate::check::{plan, program};
-use rarog_lang::compile::{CompileOptions, compile};
-use rarog_lang::connector_kind::KINDS;
 use rarog_lang::plan::{Changes, Lookup, LookupWait, Op, SequenceSummary, Window};
 use std::collections::BTreeSet;
 
@@ -58,6 +56,7 @@ operators! {
     stateless:
         Op::Input(_) | Op::Filter(_) | Op::Project { .. } | Op::Retype(_) | Op::Process { .. } | Op::Print(_)
         | Op::Log { .. } | Op::Alert { .. } | Op::Send { .. } | Op::Emit | Op::Enrich(_) | Op::Score(_)
+        | Op::Clocks(_)
 }
 
 #[test]
@@ -76,11 +75,10 @@ fn equivalence_covers_every_stateful_operator() {
 
 #[test]
 fn equivalence_covers_every_keyed_feature_with_key_clocks() {
-    let options = CompileOptions { connector_kinds: KINDS, ..CompileOptions::default() };
     let mut missing = keyed_features();
     for case in (0..crate::DEFAULT_CASES).map(Case::generate_fleet).filter(|case| case.exception().is_none()) {
         let program = program(&case);
-        let loses_clocks = compile(&program, &options).diagnostics.iter().any(|warning| warning.code == "W0505");
+        let loses_clocks = plan(&case).nodes.iter().any(|node| matches!(node.op, Op::Clocks(_)));
         assert!(!loses_clocks, "a feature does not pass on its key; mark it as MixesKeys:\n{program}");
         missing.retain(|feature| case.stages.iter().all(|stage| stage.feature != *feature));
     }

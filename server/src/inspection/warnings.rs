@@ -70,6 +70,7 @@ impl RecentFaults {
                 Incident::LostOutputs(text) => (Check::LostOutputs, text),
                 Incident::Impaired(text) => (Check::Impaired, text),
                 Incident::ClockJump(text) => (Check::ClockJump, text),
+                Incident::LaggingKey(text) => (Check::LaggingKey, text),
                 Incident::Refusing(text) => (Check::Undeliverable, text),
                 Incident::Recovered | Incident::Accepting => return None,
             };

@@ -28,6 +28,7 @@ pub enum Check {
     Impaired,
     History,
     ClockJump,
+    LaggingKey,
     Undeliverable,
     Copies,
     RefusedProgram,

@@ -166,6 +166,9 @@ impl Problem {
                     "check its time synchronization; `rarog dlq show {name} --reason late` shows the records that were late"
                 ),
             ),
+            Check::LaggingKey => {
+                ("has totals that wait for a device whose clock is behind", "check its time synchronization".to_owned())
+            }
             Check::SplitKeys => (
                 "has keys in several partitions or topic filters, so their events may be out of order",
                 "the workers' logs name some; send each key to one partition, or remove partitioned_by:".to_owned(),

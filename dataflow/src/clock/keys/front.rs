@@ -6,7 +6,9 @@
 //! Invariant: the fronts of all peers add up to that of a single one.
 
 use super::key_clock::MINUTE;
-use crate::batch::{EventTypes, Rows, phase};
+use super::side_inputs::{SideInput, side_inputs};
+use crate::batch::{Chunk, EventTypes, Rows, phase};
+use crate::clock::{ClockContext, Watermark};
 use crate::column::from_values;
 use crate::state::time::{FOREVER, NEVER};
 use rarog_plan::value::Value;
@@ -19,6 +21,21 @@ const LIMIT: i64 = i64::MAX;
 /// The lowest time of each class.
 #[derive(Default)]
 pub struct Front(BTreeMap<i64, i64>);
+
+/// The key that holds a front back the most.
+#[derive(Clone, Copy, Debug)]
+pub struct SlowestKey {
+    pub hash: u64,
+    /// How far its clock is behind the wall clock, in ns.
+    pub lag: i64,
+}
+
+impl SlowestKey {
+    /// The lowest rank is waited for.
+    pub fn rank(self) -> (i64, i64) {
+        (self.lag.max(0) / HOUR, self.lag.saturating_neg())
+    }
+}
 
 impl Front {
     /// Returns a front that does not pass this time.
@@ -63,6 +80,45 @@ impl Front {
             }
         }
         front
+    }
+}
+
+/// The fronts that an operator with a single watermark waits for.
+pub struct AwaitedFronts {
+    /// The latest time of each side input.
+    times: Vec<i64>,
+    /// For how long keys may report for the first time before the watermark begins, in ns.
+    idle: i64,
+    /// The wall-clock time of the first record.
+    first_record: Option<i64>,
+}
+
+impl AwaitedFronts {
+    pub fn new(context: &ClockContext<'_>) -> AwaitedFronts {
+        let inputs = side_inputs(context.plan, context.node, context.mode);
+        let idle = |input: &SideInput| match input {
+            SideInput::Front(node) => context.plan.key_clock(*node).map(|(_, operator)| operator.idle),
+            SideInput::Ticks(_) | SideInput::AllTicks(_) => None,
+        };
+        let idle = inputs.iter().filter_map(idle).max().unwrap_or(0);
+        AwaitedFronts { times: vec![NEVER; inputs.len()], idle, first_record: None }
+    }
+
+    /// Takes the rows of the side inputs, and returns the lowest front.
+    pub fn follow(&mut self, chunk: &Chunk, ports: &[Option<Rows>], watermark: &Watermark) -> i64 {
+        if self.times.is_empty() {
+            return FOREVER;
+        }
+        if self.first_record.is_none() && watermark.highest_clock(chunk) != NEVER {
+            self.first_record = chunk.now;
+        }
+        let has_waited = |first: i64| chunk.now >= Some(first.saturating_add(self.idle));
+        let has_begun = watermark.now() != NEVER || self.first_record.is_some_and(has_waited);
+        for (port, time) in self.times.iter_mut().enumerate() {
+            let sent = if has_begun { ports.get(port).and_then(Option::as_ref) } else { None };
+            *time = sent.map(|rows| Front::of_rows(rows).time()).or(chunk.advanced_to()).unwrap_or(*time);
+        }
+        self.times.iter().copied().min().unwrap_or(FOREVER)
     }
 }
 

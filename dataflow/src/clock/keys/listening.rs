@@ -185,6 +185,11 @@ impl Listening {
         wall.max(heard).saturating_sub(paused)
     }
 
+    /// Returns the earliest wall-clock time up to which a source has to listen for a position.
+    pub fn earliest_wall(&self, source: u32, position: i64) -> i64 {
+        self.sources.get(source as usize).map_or(NEVER, |of| position.saturating_add(of.paused))
+    }
+
     /// Converts a recent position of one source to that of another.
     pub fn convert(&self, position: i64, from: u32, to: u32) -> i64 {
         position.saturating_add(self.sources[from as usize].paused - self.sources[to as usize].paused)

@@ -25,7 +25,7 @@ use super::{ClockContext, ClockMode};
 use crate::batch::Chunk;
 use crate::state::heap_size::heap_size;
 use crate::state::time::{FOREVER, NEVER};
-use front::{Front, HOUR};
+use front::{Front, HOUR, SlowestKey};
 use key_clock::{ClockRules, MINUTE};
 use lane::LaneRules;
 use listening::SourceState;
@@ -223,9 +223,8 @@ impl KeyClocks {
         heard.min().unwrap_or(NEVER).saturating_sub(self.idle())
     }
 
-    /// Returns the front of these keys, if a new one is due. One that has anything open comes with the deadline of its
-    /// next silence.
-    pub fn front<'k>(&mut self, now: i64, keys: impl Iterator<Item = (&'k KeyTime, Option<i64>)>) -> Option<Front> {
+    /// Returns the front of no keys, if a new one is due.
+    pub fn next_front(&mut self, now: i64) -> Option<Front> {
         let own = &self.lanes[0];
         let listening = own.sources.iter().filter(|source| self.listening.state(**source) != SourceState::Down);
         let heard = listening.map(|source| self.listening.heard(*source)).min()?.min(now);
@@ -234,15 +233,40 @@ impl KeyClocks {
             return None;
         }
         self.front_interval = interval;
-        let mut front = Front::up_to(heard.saturating_sub(self.idle()));
-        for (key, open) in keys {
-            let clock = &key.own.clock;
-            if clock.is_heard() && (open.is_some() || clock.quiet(&self.listening) < HOUR) {
-                let time = self.reached_time(key).min(open.unwrap_or(FOREVER));
-                front.add(now.saturating_sub(clock.now(&self.listening)), time);
+        Some(Front::up_to(heard.saturating_sub(self.idle())))
+    }
+
+    /// Adds a key to a front, unless it no longer counts. One that has anything open comes with the deadline of its next
+    /// silence.
+    pub fn add_to_front(
+        &self,
+        front: &mut Front,
+        now: i64,
+        hash: u64,
+        key: &KeyTime,
+        open: Option<i64>,
+    ) -> Option<SlowestKey> {
+        let clock = &key.own.clock;
+        if !clock.is_heard() || open.is_none() && clock.quiet(&self.listening) >= HOUR {
+            return None;
+        }
+        let lag = now.saturating_sub(clock.now(&self.listening));
+        front.add(lag, self.reached_time(key).min(open.unwrap_or(FOREVER)));
+        Some(SlowestKey { hash, lag })
+    }
+
+    /// Gives a source to the restored clocks of a key that have none. If files have given way to a live run, or the reverse,
+    /// none has. Returns whether there were any.
+    pub fn resume(&self, key: &mut KeyTime, now: i64, was_file: bool) -> bool {
+        let mut has_changed = false;
+        for (lane, rules) in key.lanes_mut().zip(&self.lanes) {
+            let has_source = was_file == self.listening.is_file && rules.sources.contains(&lane.clock.source);
+            if lane.clock.is_heard() && !has_source {
+                lane.clock.resume(rules.sources[0], now, &self.listening);
+                has_changed = true;
             }
         }
-        Some(front)
+        has_changed
     }
 
     /// Returns the time of a key at the end of the input.

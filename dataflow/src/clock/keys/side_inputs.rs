@@ -3,11 +3,15 @@
 //! ```text
 //!  input ─► filter ─► window (per key) ─► window (all keys)
 //!    └─── Ticks ───────┘      └──── Front ────┘
+//!
+//!  input ─► filter ─► window (all keys)
+//!    └─► clocks ─ Front ─┘
 //! ```
 
 use crate::clock::producers::upstream;
 use crate::clock::{ClockMode, InputMode};
-use rarog_plan::plan::{Expr, InputId, NodeId, Op, Plan};
+use rarog_plan::plan::{Expr, InputId, NodeId, Op, Plan, TimeDependence};
+use std::collections::BTreeSet;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SideInput {
@@ -61,25 +65,33 @@ pub fn side_inputs(plan: &Plan, node: NodeId, mode: ClockMode) -> Vec<SideInput>
     inputs
 }
 
-/// Returns the operators with per-key clocks whose results one with a single watermark waits for.
+/// Returns the operators with per-key clocks that one with a single watermark waits for.
 fn awaited_operators(plan: &Plan, node: NodeId) -> Vec<NodeId> {
-    if !plan.nodes[node as usize].op.has_late_records() {
+    if !matches!(plan.nodes[node as usize].op.properties().time, TimeDependence::Fires | TimeDependence::Expires) {
         return Vec::new();
     }
-    let is_table = |id: &NodeId| matches!(plan.nodes[*id as usize].op, Op::Table(_));
-    let mut open = plan.nodes[node as usize].record_inputs().to_vec();
-    let mut seen = std::collections::BTreeSet::new();
+    let mut open = vec![node];
+    let mut seen = BTreeSet::new();
+    let mut streams = BTreeSet::new();
     let mut awaited = Vec::new();
     while let Some(id) = open.pop() {
-        if !seen.insert(id) || is_table(&id) {
+        let of = &plan.nodes[id as usize];
+        if !seen.insert(id) || matches!(of.op, Op::Table(_) | Op::Input(_)) {
             continue;
         }
         if plan.key_clock(id).is_some() {
             awaited.push(id);
         } else {
-            open.extend(plan.nodes[id as usize].record_inputs());
+            streams.insert(of.stream);
+            open.extend(of.record_inputs());
         }
     }
+    let follows_events = |id: &NodeId| {
+        let of = &plan.nodes[*id as usize];
+        matches!(of.op, Op::Clocks(_)) && streams.contains(&of.stream)
+    };
+    let clocked = plan.key_clocks.iter().flat_map(|clock| &clock.operators).map(|operator| operator.node);
+    awaited.extend(clocked.filter(follows_events));
     awaited
 }
 

@@ -129,7 +129,6 @@ pub struct KeyCache {
     stored_open: u64,
     cold_open: u64,
     fingerprint: u64,
-    bins: BinContent,
     /// The share of each key in [`KeyedState::shared_bytes`].
     shared_bytes: usize,
     /// The time of the operator.
@@ -153,7 +152,7 @@ pub struct CacheAccess<'a> {
 
 impl KeyCache {
     /// `fingerprint` identifies the operator.
-    pub fn new(fingerprint: u64, bins: BinContent, clock: RestoredClock) -> KeyCache {
+    pub fn new(fingerprint: u64, clock: RestoredClock) -> KeyCache {
         let mut table = KeyTable::empty();
         let cold = ColdKeys::stored(&mut table);
         let deadlines = DeadlineOrder::default();
@@ -164,7 +163,6 @@ impl KeyCache {
             stored_open: 0,
             cold_open: 0,
             fingerprint,
-            bins,
             shared_bytes: 0,
             clock,
             is_restored: false,
@@ -259,7 +257,8 @@ impl KeyCache {
 
     /// Returns whether the entries and deadlines of a part are those that this operator would write.
     pub fn can_adopt(&self, part: &SpilledPart, from: &SnapshotReader<'_>) -> bool {
-        !from.changes_entries() && part.hashed.as_ref().is_some_and(|hashed| hashed.fingerprint == self.fingerprint)
+        let is_same = |of: &HashedKeys| of.fingerprint == self.fingerprint && of.bins == BinContent::Obsolete;
+        !from.changes_entries() && part.hashed.as_ref().is_some_and(is_same)
     }
 
     /// Continues with the keys that a part of a snapshot has in these bins, without reading them.
@@ -355,9 +354,14 @@ impl CacheAccess<'_> {
             return;
         }
         self.flush_deadlines();
-        let KeyCache { deadlines, stored_open, fingerprint, bins, .. } = &*self.cache;
+        let KeyCache { deadlines, stored_open, fingerprint, .. } = &*self.cache;
         let deadlines = deadlines.store().runs().to_vec();
-        into.spilled_by_hash(HashedKeys { deadlines, fingerprint: *fingerprint, open: *stored_open, bins: *bins });
+        into.spilled_by_hash(HashedKeys {
+            deadlines,
+            fingerprint: *fingerprint,
+            open: *stored_open,
+            bins: BinContent::Obsolete,
+        });
     }
 
     fn key_set(&self, slots: &[u32]) -> KeySet {

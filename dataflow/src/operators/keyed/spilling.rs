@@ -18,7 +18,7 @@ use crate::operators::build::build_keyed;
 use crate::order::slice::Cut;
 use crate::run::route;
 use crate::state::snapshot::{STATE_VERSION, SnapshotError, SnapshotReader, SnapshotWriter, hash_values};
-use crate::state::spill::{BinContent, BinSet, KeyStore, ReadError, SpilledPart, StoredKey, for_each_entry};
+use crate::state::spill::{BinSet, KeyStore, ReadError, SpilledPart, StoredKey, for_each_entry};
 use crate::state::time::{FOREVER, NEVER, RestoredClock};
 use rarog_columns::key_hash::hash_bytes;
 use std::fmt::Write;
@@ -139,7 +139,7 @@ impl Spilling {
     fn start_spilling(&mut self, clock: RestoredClock, context: &OperatorContext) -> Result<(), SnapshotError> {
         // A restore that is not incremental ends the operator's own tracking of changes.
         self.operator.add_keys(Vec::new(), KeyLoad { clock: &clock, is_first: false }, context)?;
-        let mut cache = KeyCache::new(fingerprint(context), BinContent::Obsolete, clock);
+        let mut cache = KeyCache::new(fingerprint(context), clock);
         for hash in self.operator.key_hashes() {
             cache.touch(hash);
         }

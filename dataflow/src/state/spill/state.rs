@@ -45,7 +45,7 @@ pub(crate) struct HashedKeys {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum BinContent {
     Obsolete,
-    /// The clocks of the keys.
+    /// The clocks of the keys, in states that were written before these could spill.
     Clocks,
 }
 

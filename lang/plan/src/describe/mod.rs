@@ -352,6 +352,7 @@ pub fn operator(plan: &Plan, node: &Node) -> String {
         Op::Remember(of) => remember(of, &ExprNames { parts: Some(node), ..names }),
         Op::Alarm(of) => alarm(plan, node, of, &names),
         Op::Reorder { key } => format!("{}in order of time", keys(&names, key)),
+        Op::Clocks(key) => format!("the clock of each {}", key.name),
         Op::AggregateReleased { key, aggregate } | Op::AggregateRunning { key, aggregate } => {
             format!("{}{}", keys(&names, key), format_aggregate(aggregate, key))
         }
@@ -479,6 +480,7 @@ pub fn state(plan: &Plan, node: &Node) -> Option<String> {
             let record = if alarm.record.is_latest() { "latest" } else { "decisive" };
             format!(".alarm {}: the state of the alarm and the {record} record, {until}", per(&alarm.key, &names))
         }
+        Op::Clocks(key) => format!("per: the clock of each {}, which streams without that key wait for", key.name),
         Op::Reorder { .. } => {
             format!("out_of_order: the records of the last {}, to sort them by time", duration(delay(plan, node)))
         }

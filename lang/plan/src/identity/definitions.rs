@@ -316,7 +316,7 @@ impl<'p> Definitions<'p> {
                 DefinedRecords { kind, conditions, ..records }
             }
             Op::Retype(_) | Op::Reorder { .. } | Op::Print(_) | Op::Log { .. } => passed(),
-            Op::Alert { .. } | Op::Send { .. } | Op::Emit => passed(),
+            Op::Alert { .. } | Op::Send { .. } | Op::Emit | Op::Clocks(_) => passed(),
         }
     }
 

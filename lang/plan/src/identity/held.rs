@@ -124,6 +124,7 @@ fn own_shape(known: &Definitions, number: NodeId) -> Definition {
         }
         Op::Remember(remember) => define!("remember", results, known.key(node, &remember.key)),
         Op::Reorder { key } => define!("reorder", results, known.key(node, key)),
+        Op::Clocks(_) => define!("clocks", results),
         _ => results,
     }
 }

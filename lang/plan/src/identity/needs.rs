@@ -285,6 +285,7 @@ impl InputNeeds<'_> {
             Op::Score(score) => self.exprs(0, &score.inputs, Condition),
             Op::Remember(remember) => self.remember(remember, outputs),
             Op::Reorder { key } => self.key(key),
+            Op::Clocks(key) => self.exprs(0, [&key.value], Condition),
             Op::Alarm(alarm) => {
                 self.key(&alarm.key);
                 self.exprs(0, alarm.conditions(), Condition);

@@ -210,6 +210,7 @@ impl Plan {
                 },
                 Op::Window { aggregate: None, .. }
                 | Op::Reorder { .. }
+                | Op::Clocks(_)
                 | Op::Filter(_)
                 | Op::Retype(_)
                 | Op::ReleasedFilter(_)

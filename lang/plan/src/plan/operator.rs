@@ -172,6 +172,8 @@ pub enum Op {
         /// The key of the next operator.
         key: Vec<Key>,
     },
+    /// Follows the per-key clocks of an input, for the operators that combine its keys. It has no results.
+    Clocks(Key),
     Score(Score),
     Alarm(Box<Alarm>),
     /// `limit(n)` or `first()` after a `.partition_by`.
@@ -406,6 +408,10 @@ impl Op {
             }
             Op::Reorder { key } => {
                 (Kind::Reorder, Records, PartitionKey::Fields(key).distribution(), Fires, Fired, OfInput)
+            }
+            Op::Clocks(key) => {
+                let key = PartitionKey::Fields(std::slice::from_ref(key));
+                (Kind::Reorder, Position, key.distribution(), Expires, Direct, OfInput)
             }
             Op::Alarm(alarm) => {
                 (Kind::Alarm, Records, PartitionKey::Alarm(alarm).distribution(), Fires, Fired, OfInput)

@@ -49,6 +49,7 @@ impl Node {
             Op::Process { .. } | Op::Print(_) | Op::Log { .. } | Op::Alert { .. } | Op::Send { .. } => &self.inputs,
             Op::Emit | Op::Lookup(_) | Op::Remember(_) | Op::Reorder { .. } => self.record_inputs(),
             Op::Window { .. } | Op::AggregateRunning { .. } | Op::Join(_) | Op::Sequence(_) | Op::Alarm(_) => &[],
+            Op::Clocks(_) => &[],
             Op::Input(_) | Op::Timer { .. } | Op::Late { .. } | Op::Table(_) | Op::View(_) | Op::Changes(_) => &[],
         }
     }

@@ -5,7 +5,8 @@
 //!      └── the column `device` has the key: every record moves its clock ──────────────┘ inherits it
 //! ```
 //! A key is identified by the input columns that it is copied from. An operator uses the key's clock if its own key has
-//! the same origin, and so do the operators downstream of it.
+//! the same origin, and so do the operators downstream of it. One without that key waits for the slowest clock. If it reads
+//! the events themselves, an [`Op::Clocks`] follows their clocks for it.
 
 use super::chain::Chain;
 use super::graph::Graph;
@@ -14,8 +15,8 @@ use crate::check::expression::Expressions;
 use crate::diagnostic::Diagnostic;
 use crate::explain::IDLE_NS;
 use crate::plan::{
-    self, Aggregate, Capture, Distribution, Element, Expr, InputId, Join, Key, KeyClock, KeyClockOperator, NodeId, Op,
-    Sequence, SequenceEvent, StreamId, TimeDependence, join_key,
+    self, Aggregate, Capture, Distribution, Element, Expr, InputId, Join, Key, KeyClock, KeyClockOperator, Node,
+    NodeId, Op, Sequence, SequenceEvent, StreamId, TimeDependence, join_key,
 };
 use crate::span::Span;
 use std::collections::{BTreeMap, BTreeSet};
@@ -61,7 +62,7 @@ type Origins = BTreeSet<(InputId, u32)>;
 
 /// Computes the per-key clocks of a finished graph.
 pub(super) fn key_clocks(
-    graph: &Graph,
+    graph: &mut Graph,
     streams: &[plan::Stream],
     clauses: &BTreeMap<StreamId, KeyClause>,
     has_history: bool,
@@ -87,8 +88,13 @@ pub(super) fn key_clocks(
     }
     // For each node, the streams whose `per:` clauses apply to its records.
     let mut followed: Vec<BTreeSet<StreamId>> = Vec::with_capacity(graph.nodes.len());
-    // For each node, whether its records come through an operator with per-key clocks.
-    let mut is_clocked: Vec<bool> = Vec::with_capacity(graph.nodes.len());
+    // For each node, those of them whose events reach its output without passing an operator with per-key clocks.
+    let mut unclocked: Vec<BTreeSet<StreamId>> = Vec::with_capacity(graph.nodes.len());
+    let mut awaited = BTreeSet::new();
+    let operator = |node: NodeId, stream: StreamId, key: Vec<Expr>, clause: &KeyClause| {
+        let delays = streams[stream as usize].clock.iter().map(|term| term.delay);
+        KeyClockOperator { node, key, out_of_order: delays.max().unwrap_or(0), idle: clause.idle.unwrap_or(IDLE_NS) }
+    };
     for (id, node) in (0..).zip(&graph.nodes) {
         let own = keys.contains_key(&node.stream) && !matches!(node.op, Op::Input(_));
         let clauses_of_node: BTreeSet<StreamId> = if matches!(node.op, Op::Table(_)) {
@@ -99,7 +105,11 @@ pub(super) fn key_clocks(
             let inputs = if matches!(node.op, Op::Alarm(_)) { node.record_inputs() } else { &node.inputs };
             inputs.iter().flat_map(|input| followed[*input as usize].clone()).collect()
         };
-        let mut has_clocks = node.record_inputs().iter().any(|input| is_clocked[*input as usize]);
+        let inputs = || node.record_inputs().iter().map(|input| *input as usize);
+        let mut events: BTreeSet<StreamId> = inputs().flat_map(|input| unclocked[input].clone()).collect();
+        if own && inputs().any(|input| !followed[input].contains(&node.stream)) {
+            events.insert(node.stream);
+        }
         if node.op.uses_watermark()
             && node.op.properties().time != TimeDependence::Versions
             && let Some(first) = clauses_of_node.first().map(|stream| &clauses[stream])
@@ -107,24 +117,33 @@ pub(super) fn key_clocks(
             let wanted: Vec<&Origins> = clauses_of_node.iter().map(|stream| &keys[stream]).collect();
             match graph.key_from(id, &wanted) {
                 Some((columns, key)) => {
-                    has_clocks = true;
-                    let delays = streams[node.stream as usize].clock.iter().map(|term| term.delay);
-                    let out_of_order = delays.max().unwrap_or(0);
-                    let idle = first.idle.unwrap_or(IDLE_NS);
-                    let operator = KeyClockOperator { node: id, key, out_of_order, idle };
-                    let columns: Vec<(InputId, u32)> = columns.into_iter().collect();
-                    match clocks.iter_mut().find(|clock| clock.columns == columns) {
-                        Some(clock) => clock.operators.push(operator),
-                        None => clocks.push(KeyClock { columns, operators: vec![operator] }),
-                    }
+                    events.clear();
+                    add_operator(&mut clocks, columns, operator(id, node.stream, key, first));
                 }
-                // It waits for the keys of that operator.
-                None if has_clocks && !own && node.op.has_late_records() => {}
-                None => expressions.report(missing_key(&node.op, own, first, &streams[node.stream as usize])),
+                None if own && !matches!(node.op, Op::Distinct { .. }) => {
+                    expressions.report(missing_key(&node.op, first));
+                }
+                None => awaited.extend(events.iter().copied()),
             }
         }
         followed.push(clauses_of_node);
-        is_clocked.push(has_clocks && !matches!(node.op, Op::Table(_)));
+        unclocked.push(if matches!(node.op, Op::Table(_)) { BTreeSet::new() } else { events });
+    }
+    for stream in awaited {
+        let clause = &clauses[&stream];
+        for &(input, column) in &keys[&stream] {
+            let Some((read, node)) = (0..).zip(&graph.nodes).find(|(_, node)| node.op == Op::Input(input)) else {
+                continue;
+            };
+            let id = super::graph::count(graph.nodes.len());
+            let op = Op::Clocks(Key { name: clause.field.clone(), value: Expr::Column(column) });
+            graph.nodes.push(Node { op, inputs: vec![read], layout: node.layout, stream, span: clause.span });
+            add_operator(
+                &mut clocks,
+                [(input, column)].into(),
+                operator(id, stream, vec![Expr::Column(column)], clause),
+            );
+        }
     }
     // The overlap with a history is per key, even if no operator uses the clock.
     for origins in keys.into_values().filter(|_| has_history) {
@@ -135,26 +154,25 @@ pub(super) fn key_clocks(
     clocks
 }
 
-/// Returns E0513 for the stream with the `per:` clause, and W0505 for downstream streams.
-fn missing_key(op: &Op, own: bool, clause: &KeyClause, stream: &plan::Stream) -> Diagnostic {
+fn add_operator(clocks: &mut Vec<KeyClock>, columns: Origins, operator: KeyClockOperator) {
+    let columns: Vec<(InputId, u32)> = columns.into_iter().collect();
+    match clocks.iter_mut().find(|clock| clock.columns == columns) {
+        Some(clock) => clock.operators.push(operator),
+        None => clocks.push(KeyClock { columns, operators: vec![operator] }),
+    }
+}
+
+fn missing_key(op: &Op, clause: &KeyClause) -> Diagnostic {
     let field = &clause.field;
     let (what, help) = match op {
         Op::Join(_) => ("join", format!("compare it: .on(a.{field} == b.{field})")),
-        Op::Distinct { .. } => ("distinct", format!("compare it, too: .distinct({field}, …)")),
         Op::Sequence(_) => ("sequence", format!("add .partition_by({field})")),
         Op::Alarm(_) => ("alarm", format!("add .partition_by({field}) before it")),
         Op::Remember(_) | Op::Reorder { .. } => ("state", format!("add .partition_by({field}) before it")),
         _ => ("window", format!("add .partition_by({field}) before it")),
     };
-    if own && !matches!(op, Op::Distinct { .. }) {
-        let message = format!("per: {field} requires {field} among the keys of the {what}");
-        return Diagnostic::new("E0513", clause.span, message).help(help);
-    }
-    let message = format!(
-        "the {what} of {} has a single watermark, but its input has one per {field}: records of a lagging key can be late for it",
-        stream.name
-    );
-    Diagnostic::new("W0505", stream.span, message).help(help)
+    let message = format!("per: {field} requires {field} among the keys of the {what}");
+    Diagnostic::new("E0513", clause.span, message).help(help)
 }
 
 impl Graph {
@@ -246,6 +264,7 @@ impl Graph {
             Op::Filter(_)
             | Op::Retype(_)
             | Op::Reorder { .. }
+            | Op::Clocks(_)
             | Op::Window { .. }
             | Op::ReleasedFilter(_)
             | Op::Distinct { .. }

@@ -424,7 +424,8 @@ impl<'s, 'a: 's> Streams<'s, 'a> {
         }
         let untyped_event = untyped_event(&self.graph);
         let has_history = self.subscriptions.iter().any(|subscription| subscription.history.is_some());
-        let key_clocks = key_clocks(&self.graph, &self.streams, &self.key_clauses, has_history, &mut self.expressions);
+        let key_clocks =
+            key_clocks(&mut self.graph, &self.streams, &self.key_clauses, has_history, &mut self.expressions);
         table::lookup::set_waits(&mut self.graph, &self.streams, &key_clocks);
         window::rollups::warn(&self.graph, &self.streams, &mut self.expressions);
         source::history::warn_of_enrich(&self.graph, &self.streams, &self.subscriptions, &mut self.expressions);

@@ -63,7 +63,6 @@ fn clock_is_identified_by_input_columns() {
 
 #[test]
 fn missing_key_is_reported() {
-    let first = format!("stream S = A .watermark(per: k) .partition_by(k) {COUNTED} .emit(k, n)\n");
     for (text, code, message) in [
         (format!("stream S = A .watermark(per: k) {COUNTED} .emit(n)"), "E0513", "among the keys of the window"),
         (format!("stream S = A .watermark(per: k) .partition_by(v) {COUNTED} .emit(n)"), "E0513", "of the window"),
@@ -77,12 +76,6 @@ fn missing_key_is_reported() {
             "E0512",
             "is computed",
         ),
-        (
-            format!("stream S = A .watermark(per: k)\nstream T = S {COUNTED} .emit(n)"),
-            "W0505",
-            "the window of T has a single watermark",
-        ),
-        (format!("{first}stream T = S .distinct(n, within: 1m) .emit(n)"), "W0505", "the distinct of T"),
     ] {
         let found = compiled(&text).diagnostics;
         let is_reported = |code: &str| found.iter().any(|found| found.code == code && found.message.contains(message));

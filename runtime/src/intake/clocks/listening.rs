@@ -14,6 +14,8 @@ use std::time::{Duration, Instant};
 const QUIET: Duration = Duration::from_secs(1);
 /// The time that its answer may take.
 const ANSWER_LIMIT: Duration = Duration::from_secs(2);
+/// The messages of a source that pings with each tick count as queued if they end a longer wait than this.
+const MAX_LATENCY: Duration = Duration::from_millis(1500);
 
 /// What the link to a server needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -108,7 +110,7 @@ impl SourceClocks {
         endpoint.heard = endpoint.heard.max(endpoint.last_delivery).max(ping.answered.unwrap_or(endpoint.heard));
         let is_stalled = |source: &SourceClock| {
             let Some(connected) = source.connection.up_since() else { return false };
-            let limit = QUIET + tick_interval(now - source.last) + ANSWER_LIMIT;
+            let limit = tick_interval(now - source.last) + MAX_LATENCY;
             source.needs_live_link()
                 && source.backlog != Backlog::Unread
                 && now - endpoint.heard.max(connected) >= limit

@@ -25,7 +25,7 @@ impl Case {
         if self.disturbances.iter().any(|disturbance| self.is_overdue(disturbance)) {
             return Some("a connector was down for longer than `idle` while another delivered");
         }
-        if self.has_outage() && self.stages.iter().any(|stage| stage.feature.has("silent:")) {
+        if self.has_outage() && self.concludes_from_silence() {
             return Some("A sender that seems silent may have been cut off");
         }
         if self.fleet.is_some() {
@@ -51,6 +51,15 @@ impl Case {
             (self.has_split_ties(&events), "Equal times on several workers"),
         ];
         first_that_applies(exceptions)
+    }
+
+    /// Returns whether an alarm has `silent:`, or reads a `v` that changes when its trailing range empties.
+    fn concludes_from_silence(&self) -> bool {
+        let features = || self.stages.iter().map(|stage| stage.feature);
+        features().any(|feature| feature.has("silent:"))
+            || features()
+                .skip_while(|feature| !feature.has("v: sum(v, over: $D)"))
+                .any(|feature| feature.has(".alarm("))
     }
 
     fn leap_exception(&self) -> Option<&'static str> {

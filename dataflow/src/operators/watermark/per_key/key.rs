@@ -20,11 +20,9 @@ use std::collections::BinaryHeap;
 pub type Wakeups = [BinaryHeap<Reverse<(i64, u64)>>];
 
 pub struct KeyOperator {
-    /// `None` while the key has no operator state, or while that is parked or on disk.
+    /// `None` while the key has no operator state, or while that is parked.
     pub operator: Option<Box<dyn Operator + Send>>,
     pub parked: Option<Box<ParkedOperator>>,
-    /// Set while the operator is only on disk.
-    pub cold: Option<KeyFacts>,
     pub preview: Option<Box<Preview>>,
     /// The memory of the instance's state, once keys spill.
     pub state_bytes: u32,
@@ -123,7 +121,6 @@ impl KeyOperator {
         KeyOperator {
             operator: None,
             parked: None,
-            cold: None,
             preview: None,
             state_bytes: 0,
             is_queued: false,
@@ -138,14 +135,21 @@ impl KeyOperator {
         KeyOperator::new(ClockedState { outages, ..ClockedState::at_time(NEVER, NEVER) })
     }
 
-    pub fn is_resident(&self) -> bool {
-        self.operator.is_some() || self.parked.is_some()
+    /// Returns whether time can change anything for it.
+    pub fn is_waiting(&self) -> bool {
+        self.operator.is_some() || self.parked.is_some() || self.state.time.own.clock.pending().is_some()
+    }
+
+    /// Returns its share of [`Operator::open`]. What its clock has fired is no longer open.
+    pub fn open(&self) -> u32 {
+        let has_fired = self.state.provisional.as_ref().is_some_and(|of| of.due == Some(FOREVER));
+        if has_fired { 0 } else { self.facts().map_or(0, |facts| facts.open) }
     }
 
     /// Returns `None` if it has no state.
     pub fn facts(&self) -> Option<KeyFacts> {
         let Some(operator) = &self.operator else {
-            return self.parked.as_ref().map(|parked| parked.facts).or(self.cold);
+            return self.parked.as_ref().map(|parked| parked.facts);
         };
         Some(KeyFacts { due: self.deadlines.due, open: operator.open() as u32, is_listed: operator.is_listed() })
     }

@@ -8,6 +8,7 @@
 //!
 //! Invariant: results depend on the records, their order and the listening, never on the number of peers.
 
+mod awaited;
 mod clock_steps;
 pub(crate) mod key;
 mod parked;
@@ -28,18 +29,23 @@ use crate::limits::clocked_keys;
 use crate::observe::gauge::StateFootprint;
 use crate::operators::alarm::chunk_commands;
 use crate::operators::build::build_operator;
+use crate::operators::keyed::cold_keys::fail;
 use crate::operators::keyed::key_cache::{KeyCache, MemoryWatch};
 use crate::state::changed_keys::ChangedKeys;
 use crate::state::gaps::Gaps;
 use crate::state::heap_size::{HeapSize, heap_size};
 use crate::state::snapshot::{SnapshotError, SnapshotReader, SnapshotWriter};
 use crate::state::time::{FOREVER, NEVER};
+use awaited::AwaitedKeys;
 use foldhash::fast::FixedState;
 use indexmap::IndexMap;
+use indexmap::map::Entry;
 use key::{KeyDeadlines, KeyOperator};
 use rarog_columns::key_hash::hash_values;
 use rarog_plan::plan::{KeyClockOperator, Op};
 use rarog_plan::value::text::to_text;
+use saved::RestoredKeys;
+use spilled::ColdVisits;
 use std::cmp::Reverse;
 use std::collections::{BinaryHeap, VecDeque};
 use std::sync::Arc;
@@ -56,8 +62,9 @@ pub struct PerKey {
     time: OperatorTime,
     /// Indexed by port.
     keys: Vec<KeyEvaluator>,
+    /// The keys that are in memory.
     held: IndexMap<u64, KeyOperator, FixedState>,
-    /// Indexed like `held`.
+    /// Indexed like `held`, until keys spill.
     changed: ChangedKeys,
     /// See [`key::Wakeups`].
     wakeups: Vec<BinaryHeap<Reverse<(i64, u64)>>>,
@@ -67,14 +74,14 @@ pub struct PerKey {
     instances: VecDeque<u64>,
     /// Serializes parked operators.
     writer: Option<SnapshotWriter>,
-    /// Whether a reader with a single watermark waits for its keys.
-    is_awaited: bool,
-    /// Whether all keys must be checked with the next chunk.
-    is_restored: bool,
+    /// Set if a reader with a single watermark waits for its keys.
+    awaited: Option<AwaitedKeys>,
+    /// Set until the first chunk after a restore.
+    restored: Option<RestoredKeys>,
     /// The history as of the last chunk.
     history: Option<StreamHistory>,
     watch: MemoryWatch,
-    /// Set once operators move to the disk.
+    /// Set once keys move to the disk.
     cache: Option<Box<KeyCache>>,
 }
 
@@ -93,7 +100,7 @@ struct OperatorTime {
 }
 
 heap_size!(OperatorTime { clocks });
-heap_size!(PerKey { time, held, wakeups, instances });
+heap_size!(PerKey { time, held, wakeups, instances, awaited });
 
 impl OperatorTime {
     /// See [`Progress::silence_until`].
@@ -161,8 +168,8 @@ impl PerKey {
             buffers: StepBuffers::new(build_operator(context)?),
             instances: VecDeque::new(),
             writer: None,
-            is_awaited: (context.node..plan.nodes.len() as u32).any(awaits),
-            is_restored: false,
+            awaited: (0..plan.nodes.len() as u32).any(awaits).then(AwaitedKeys::default),
+            restored: None,
             history: None,
             watch: MemoryWatch::default(),
             cache: None,
@@ -171,8 +178,7 @@ impl PerKey {
 
     /// Applies the listening, and collects the keys to process: those with rows, ticks or commands, and those that wake up.
     fn collect_turns(&mut self, batch: &KeyBatch, turns: &mut KeyTurns, has_changed: bool) {
-        let KeyBatch { chunk, ports, context, .. } = *batch;
-        let inputs = context.node().inputs.len();
+        let KeyBatch { chunk, ports, inputs, context, .. } = *batch;
         self.time.ticks.group(ports, inputs, turns, |port, rows| self.keys[port].of(rows).hashes);
         if batch.news != News::None {
             self.wake_all(TurnCause::Told, turns, inputs);
@@ -193,17 +199,11 @@ impl PerKey {
         add_commands(chunk, turns, inputs, context);
     }
 
-    /// Gives a source to the restored clocks that have none. If files have given way to a live run, or the reverse, none has.
-    fn resume_clocks(&mut self, chunk: &Chunk, was_file: bool) {
-        let clocks = &self.time.clocks;
-        for (place, key) in self.held.values_mut().enumerate() {
-            for (lane, rules) in key.state.time.lanes_mut().zip(&clocks.lanes) {
-                let has_source = was_file == clocks.listening.is_file && rules.sources.contains(&lane.clock.source);
-                if lane.clock.is_heard() && !has_source {
-                    lane.clock.resume(rules.sources[0], chunk.now.unwrap_or_default(), &clocks.listening);
-                    self.changed.touch(place);
-                }
-            }
+    /// See [`KeyClocks::resume`]. It also shows the keys on disk to [`AwaitedKeys`].
+    fn resume_clocks(&mut self, now: i64, was_file: bool, context: &OperatorContext) {
+        let needs_visit = |keys| keys == RestoredKeys::Read || self.awaited.is_some();
+        if self.restored.is_some_and(needs_visit) || was_file != self.time.clocks.listening.is_file {
+            self.visit_keys(context, |_, key, time| time.clocks.resume(&mut key.state.time, now, was_file));
         }
     }
 
@@ -213,7 +213,7 @@ impl PerKey {
         }
         for (hash, key) in &mut self.held {
             key.wakeup = None;
-            if key.facts().is_some() || key.state.time.own.clock.pending().is_some() {
+            if key.is_waiting() {
                 turns.entry(*hash, inputs).wake(cause);
             }
         }
@@ -226,6 +226,7 @@ impl PerKey {
         }
         let entry = self.held.entry(hash);
         let place = entry.index();
+        let is_new = matches!(entry, Entry::Vacant(_));
         let key = entry.or_insert_with(|| KeyOperator::unheard(self.time.clocks.listening.outage_count));
         if key.parked.is_some() && batch.history.is_some() {
             turn.wake(TurnCause::Told);
@@ -239,20 +240,25 @@ impl PerKey {
         if turn.cause == TurnCause::Evicted {
             return self.forget(hash);
         }
+        if let (Some(awaited), Some(tick)) = (&mut self.awaited, turn.ticks.first())
+            && batch.delivery != Delivery::File
+        {
+            awaited.names.entry(hash).or_insert_with(|| key_name(&self.time.ticks, *tick, batch).into());
+        }
         let pending = key.state.time.own.clock.pending();
         let pending = pending.map(|position| Wakeup { source: key.state.time.own.clock.source, position });
         if let Some(wakeup) = self.time.wakeup(key).into_iter().chain(pending).min_by_key(|wakeup| wakeup.position) {
             key.wake_at(wakeup, hash, &mut self.wakeups);
         }
-        if has_changed {
-            self.changed.touch(place);
+        if has_changed || is_new {
+            self.touch(place, hash);
         }
         self.limit_instances(place, context);
     }
 
-    fn take_turns(&mut self, turns: &mut KeyTurns, batch: &KeyBatch, results: &mut KeyResults) {
+    fn take_turns(&mut self, turns: &mut KeyTurns, cold: ColdVisits, batch: &KeyBatch, results: &mut KeyResults) {
         if self.cache.is_some() {
-            self.take_spilled_turns(turns.all(), batch, results);
+            self.take_spilled_turns(turns, cold, batch, results);
         } else {
             for (hash, turn) in turns.all() {
                 self.take_turn(*hash, turn, batch, results);
@@ -263,11 +269,16 @@ impl PerKey {
 
     /// Gives the keys that have been silent the longest their last turns.
     #[cold]
-    fn evict(&self, turns: &mut KeyTurns, inputs: usize) {
-        let mut keys: Vec<_> = self.held.iter().map(|(hash, key)| (key.state.time.own.clock.arrived, *hash)).collect();
-        let count = keys.len() - clocked_keys() + clocked_keys() / EVICTED_SHARE;
-        for (_, hash) in keys.select_nth_unstable(count).0.iter() {
-            turns.entry(*hash, inputs).wake(TurnCause::Evicted);
+    fn evict(&mut self, turns: &mut KeyTurns, batch: &KeyBatch) {
+        let mut keys = Vec::new();
+        self.visit_keys(batch.context, |hash, key, _| {
+            keys.push((key.state.time.own.clock.arrived, hash));
+            false
+        });
+        keys.sort_unstable();
+        keys.truncate(keys.len().saturating_sub(clocked_keys() - clocked_keys() / EVICTED_SHARE));
+        for (_, hash) in keys {
+            turns.entry(hash, batch.inputs).wake(TurnCause::Evicted);
         }
     }
 
@@ -275,16 +286,24 @@ impl PerKey {
         if let Some((place, ..)) = self.held.swap_remove_full(&key) {
             self.changed.remove(|| saved::id(key));
             // `swap_remove` moved the last entry here.
-            self.changed.touch(place);
+            self.touch(place, key);
+        }
+        if let Some(awaited) = &mut self.awaited {
+            awaited.names.remove(&key);
         }
     }
 }
 
-#[cold]
-fn report_jump(ticks: &TickPorts, tick: KeyTick, jump: ClockJump, KeyBatch { ports, context, .. }: &KeyBatch) {
+fn key_name(ticks: &TickPorts, tick: KeyTick, KeyBatch { ports, context, .. }: &KeyBatch) -> String {
     let (field, value) = ticks.key_of(tick, ports, context);
     let value: String = to_text(&value).chars().take(MAX_SHOWN_CHARS).collect();
-    if let Some(line) = context.shared.env.counters.clock_jumps.add(format!("{field} {value:?}"), jump) {
+    format!("{field} {value:?}")
+}
+
+#[cold]
+fn report_jump(ticks: &TickPorts, tick: KeyTick, jump: ClockJump, batch: &KeyBatch) {
+    let context = batch.context;
+    if let Some(line) = context.shared.env.counters.clock_jumps.add(key_name(ticks, tick, batch), jump) {
         context.shared.host.log("warn", format!("stream {}: {line}", context.stream()));
     }
 }
@@ -296,6 +315,8 @@ struct KeyBatch<'b> {
     header: Arc<Chunk>,
     /// With those of its side inputs.
     ports: &'b [Option<Rows>],
+    /// The number of ports whose rows its operators get.
+    inputs: usize,
     context: &'b OperatorContext,
     /// That of its records with a timestamp.
     delivery: Delivery,
@@ -349,11 +370,9 @@ impl Operator for PerKey {
     fn snapshot(&mut self, into: &mut SnapshotWriter, context: &OperatorContext) {
         self.spill_if_large(into, context);
         self.save(into, context);
-        self.with_cache(|cache, keys| cache.with(keys, context).snapshot(into));
     }
 
     fn restore(&mut self, from: &SnapshotReader<'_>, context: &OperatorContext) -> Result<(), SnapshotError> {
-        self.is_restored = true;
         self.restore_state(from, context)
     }
 
@@ -372,9 +391,7 @@ impl Operator for PerKey {
         let history = context.history.get();
         let was_file = self.time.clocks.listening.is_file;
         let has_changed = self.time.clocks.advance(chunk, history.is_some_and(|history| !history.is_read()));
-        if self.is_restored || was_file != self.time.clocks.listening.is_file {
-            self.resume_clocks(chunk, was_file);
-        }
+        self.resume_clocks(chunk.now.unwrap_or_default(), was_file, context);
         let OperatorTime { clocks, ticks, file, .. } = &mut self.time;
         let Chunk { seq, now, has_waited, sender: ChunkSender { unit, .. }, .. } = **chunk;
         let sender = ChunkSender { unit, causes: chunk.sender.causes.clone(), ..ChunkSender::default() };
@@ -382,17 +399,18 @@ impl Operator for PerKey {
         let ending = |history: Option<StreamHistory>| history.filter(|of| of.has_ended()).map(StreamHistory::gap);
         let news = if ending(self.history) != ending(history) {
             News::History
-        } else if self.is_restored {
+        } else if self.restored.is_some() {
             News::Restored
         } else {
             News::None
         };
         self.history = history;
-        self.is_restored = false;
+        self.restored = None;
         let batch = KeyBatch {
             chunk,
             header: Arc::new(header),
             ports: &ports,
+            inputs: if let Op::Clocks(_) = context.node().op { 0 } else { context.node().inputs.len() },
             context,
             delivery: delivery(chunk, clocks),
             file_times: if clocks.listening.is_file { ticks.file_times(chunk, &ports, file) } else { Vec::new() },
@@ -401,18 +419,15 @@ impl Operator for PerKey {
         };
         let mut turns = std::mem::take(&mut self.turns);
         self.collect_turns(&batch, &mut turns, has_changed);
-        if let (Some(now), true) = (now, self.is_awaited) {
-            let keys = self
-                .held
-                .values()
-                .map(|key| (&key.state.time, key.deadlines.is_open().then_some(key.deadlines.silence)));
-            context.front.set(self.time.clocks.front(now, keys).map(|front| front.to_rows()));
+        if let Some(now) = now {
+            self.send_front(now, context);
         }
+        let cold = self.cold_visits(&batch, has_changed).map_err(|error| fail(&error, context)).ok()?;
         let mut results = KeyResults::default();
-        self.take_turns(&mut turns, &batch, &mut results);
-        if self.held.len() > clocked_keys() {
-            self.evict(&mut turns, context.node().inputs.len());
-            self.take_turns(&mut turns, &batch, &mut results);
+        self.take_turns(&mut turns, cold, &batch, &mut results);
+        if self.held.len() + self.cache.as_ref().map_or(0, |cache| cache.cold_keys()) > clocked_keys() {
+            self.evict(&mut turns, &batch);
+            self.take_turns(&mut turns, ColdVisits::default(), &batch, &mut results);
         }
         if self.cache.is_none() {
             self.watch.note_input(&ports[..context.node().inputs.len()], context);
@@ -439,12 +454,7 @@ impl Operator for PerKey {
     }
 
     fn open(&self) -> u64 {
-        let has_fired = |key: &KeyOperator| key.state.provisional.as_ref().is_some_and(|of| of.due == Some(FOREVER));
-        self.held
-            .values()
-            .filter(|key| !has_fired(key))
-            .filter_map(KeyOperator::facts)
-            .map(|of| u64::from(of.open))
-            .sum()
+        let resident: u64 = self.held.values().map(|key| u64::from(key.open())).sum();
+        resident + self.cache.as_ref().map_or(0, |cache| cache.cold_open())
     }
 }

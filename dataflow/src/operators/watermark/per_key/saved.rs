@@ -1,6 +1,7 @@
 //! Serializes per-key operators. The clock of a key is in the entry of that key.
 
 use super::key::{ClockedState, KeyDeadlines, KeyOperator};
+use super::spilled::BLOCK_KEYS;
 use super::{PerKey, parked};
 use crate::clock::keys::{FileTime, Listening};
 use crate::interface::OperatorContext;
@@ -9,10 +10,8 @@ use crate::operators::window::rows::{ColumnAlignment, WindowColumns, held_column
 use crate::state::EntryId;
 use crate::state::snapshot::{self, OperatorState, SnapshotError, SnapshotReader, SnapshotWriter, StateParts};
 use crate::state::spill::{BinSet, KeyFacts};
+use foldhash::HashMap;
 use serde::{Deserialize, Serialize};
-
-/// The budget is enforced after this many keys have been restored.
-const RESTORED_KEYS: usize = if cfg!(debug_assertions) { 64 } else { 8192 };
 
 /// The common part of a snapshot.
 #[derive(Serialize, Deserialize)]
@@ -28,10 +27,12 @@ pub struct SavedOperatorTime {
 pub enum PerKeyEntry<State> {
     /// With its operator, if that has state.
     Resident(u64, State, Option<StateParts>),
-    /// Its operator is on disk.
+    /// In a state from before clocks could spill, a key whose operator follows in another entry.
     Spilled(u64, State, KeyFacts, KeyDeadlines),
-    /// The operator of a spilled key.
+    /// That operator.
     Operator(u64, StateParts),
+    /// A key on disk.
+    Stored(u64, State, KeyDeadlines, Option<(KeyFacts, StateParts)>),
 }
 
 /// Returns the snapshot entry id of a key's operator.
@@ -40,7 +41,7 @@ pub fn id(key: u64) -> EntryId {
 }
 
 impl KeyOperator {
-    /// Serializes its operator, unless that is on disk. `writer` is reused for all keys.
+    /// Serializes its operator. `writer` is reused for all keys.
     pub(super) fn parts(&mut self, writer: &mut SnapshotWriter, context: &OperatorContext) -> Option<StateParts> {
         match &mut self.operator {
             Some(operator) => Some(parked::parts(&mut **operator, self.state.watermark, writer, context)),
@@ -54,20 +55,21 @@ fn input_columns(context: &OperatorContext) -> Vec<WindowColumns> {
 }
 
 impl PerKey {
-    pub(super) fn save(&mut self, into: &mut SnapshotWriter, context: &OperatorContext) {
+    pub(super) fn save_time(&self, into: &mut SnapshotWriter, context: &OperatorContext) {
         let listening = self.time.clocks.listening.clone();
         into.common(&SavedOperatorTime { listening, file: self.time.file.clone(), columns: input_columns(context) });
+    }
+
+    pub(super) fn save(&mut self, into: &mut SnapshotWriter, context: &OperatorContext) {
+        self.save_time(into, context);
+        if self.cache.is_some() {
+            return self.with_cache(|cache, keys| cache.with(keys, context).snapshot(into));
+        }
         let mut writer = SnapshotWriter::default();
         for place in self.changed.take(self.held.len(), |place| place < self.held.len(), None, into) {
             let Some((&hash, key)) = self.held.get_index_mut(place) else { continue };
-            let spilled = if self.cache.is_some() { key.facts() } else { None };
-            let entry = if let Some(facts) = spilled {
-                PerKeyEntry::Spilled(hash, &key.state, facts, key.deadlines)
-            } else {
-                let parts = key.parts(&mut writer, context);
-                PerKeyEntry::Resident(hash, &key.state, parts)
-            };
-            into.entry(id(hash), &entry);
+            let parts = key.parts(&mut writer, context);
+            into.entry(id(hash), &PerKeyEntry::Resident(hash, &key.state, parts));
         }
     }
 
@@ -81,20 +83,22 @@ impl PerKey {
         let mut restore = KeyRestore {
             template: OperatorState { edit: from.edit().cloned(), ..Default::default() },
             columns: (0..context.node().inputs.len()).zip(&columns).map(align).collect(),
-            operators: 0,
+            keys: 0,
+            without_operators: HashMap::default(),
             context,
         };
         self.time.clocks.listening.restore(listening, |source| restore.renamed(source));
         self.time.file = file;
         let (index, peers) = from.peer();
         let own = BinSet::of_peer(index, peers);
+        let has_same_sources = (0..self.wakeups.len() as u32).all(|source| restore.renamed(source) == Some(source));
         let mut edited = Vec::new();
         for part in from.spilled().parts.iter().filter(|part| (part.bins & own).count() > 0) {
             if self.cache.is_none() {
                 self.start_spilling(context);
             }
             match &mut self.cache {
-                Some(cache) if cache.can_adopt(part, from) => cache.adopt(part, own, context),
+                Some(cache) if has_same_sources && cache.can_adopt(part, from) => cache.adopt(part, own, context),
                 _ => edited.push(part),
             }
         }
@@ -108,11 +112,14 @@ impl PerKey {
                 Ok(())
             })?;
         }
-        // The entries of these operators would not say that they are on disk now.
-        let has_moved = self.cache.is_some() && restore.operators > 0;
-        let has_same_sources = (0..self.wakeups.len() as u32).all(|source| restore.renamed(source) == Some(source));
-        let can_resume = !has_moved && has_same_sources && columns == input_columns(context);
-        self.changed.resume_from(if can_resume { from.resume_point() } else { None });
+        if !restore.without_operators.is_empty() {
+            return Err(SnapshotError::Damaged);
+        }
+        if self.cache.is_none() {
+            let can_resume = has_same_sources && columns == input_columns(context);
+            self.changed.resume_from(if can_resume { from.resume_point() } else { None });
+        }
+        self.restored = Some(if restore.keys > 0 { RestoredKeys::Read } else { RestoredKeys::Adopted });
         Ok(())
     }
 
@@ -121,34 +128,41 @@ impl PerKey {
         entry: PerKeyEntry<ClockedState>,
         restore: &mut KeyRestore,
     ) -> Result<(), SnapshotError> {
-        let (hash, parts) = match entry {
-            PerKeyEntry::Resident(hash, state, parts) => {
-                self.held.insert(hash, restore.key(state));
-                (hash, parts)
+        let (hash, state, parts) = match entry {
+            PerKeyEntry::Resident(hash, state, parts) => (hash, state, parts),
+            PerKeyEntry::Stored(hash, state, _, operator) => (hash, state, operator.map(|(_, parts)| parts)),
+            PerKeyEntry::Spilled(hash, state, ..) => {
+                restore.without_operators.insert(hash, state);
+                return Ok(());
             }
-            PerKeyEntry::Spilled(hash, state, facts, deadlines) => {
-                self.held.insert(hash, KeyOperator { cold: Some(facts), deadlines, ..restore.key(state) });
-                (hash, None)
+            PerKeyEntry::Operator(hash, parts) => {
+                (hash, restore.without_operators.remove(&hash).ok_or(SnapshotError::Damaged)?, Some(parts))
             }
-            PerKeyEntry::Operator(hash, parts) => (hash, Some(parts)),
         };
-        let Some(parts) = parts else { return Ok(()) };
         let context = restore.context;
-        self.watch.note_bytes(parts.iter().map(|(_, bytes)| bytes.len()).sum());
-        let (place, _, key) = self.held.get_full_mut(&hash).ok_or(SnapshotError::Damaged)?;
-        key.operator = Some(parked::restored(restore.template.clone(), parts, context)?);
-        key.cold = None;
+        self.watch.note_bytes(parts.iter().flatten().map(|(_, bytes)| bytes.len()).sum());
+        let mut key = restore.key(state);
+        key.operator = parts.map(|parts| parked::restored(restore.template.clone(), parts, context)).transpose()?;
         key.update_deadlines();
+        let (place, _) = self.held.insert_full(hash, key);
         self.limit_instances(place, context);
         if let Some(cache) = &mut self.cache {
             cache.touch(hash);
         }
-        restore.operators += 1;
-        if restore.operators.is_multiple_of(RESTORED_KEYS) {
-            self.limit_memory(RESTORED_KEYS, context);
+        restore.keys += 1;
+        if restore.keys.is_multiple_of(BLOCK_KEYS) {
+            self.limit_memory(BLOCK_KEYS, context);
         }
         Ok(())
     }
+}
+
+/// Where the keys of a snapshot have come from.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum RestoredKeys {
+    /// They have stayed on disk, and their clocks have their sources.
+    Adopted,
+    Read,
 }
 
 struct KeyRestore<'r> {
@@ -156,8 +170,10 @@ struct KeyRestore<'r> {
     template: OperatorState,
     /// Maps the stored columns of each input port to the current ones.
     columns: Vec<ColumnAlignment>,
-    /// The number of operators so far.
-    operators: usize,
+    /// The number of keys so far.
+    keys: usize,
+    /// See [`PerKeyEntry::Spilled`].
+    without_operators: HashMap<u64, ClockedState>,
     context: &'r OperatorContext,
 }
 

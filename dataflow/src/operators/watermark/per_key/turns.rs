@@ -62,6 +62,10 @@ impl KeyTurns {
         &mut self.turns[place].1
     }
 
+    pub fn get_mut(&mut self, key: u64) -> Option<&mut KeyTurn> {
+        Some(&mut self.turns[*self.places.get(&key)? as usize].1)
+    }
+
     pub fn all(&mut self) -> &mut [(u64, KeyTurn)] {
         &mut self.turns[..self.places.len()]
     }

@@ -209,7 +209,7 @@ impl IdTable<'_> {
             }
             Op::Join(_) | Op::Sequence(_) | Op::Late { .. } => (0..layout.columns.len()).map(own).collect(),
             Op::Filter(_) | Op::Retype(_) | Op::Window { .. } | Op::Distinct { .. } | Op::Limit(_) => passed(),
-            Op::ReleasedFilter(_) | Op::Print(_) | Op::Log { .. } | Op::Reorder { .. } => passed(),
+            Op::ReleasedFilter(_) | Op::Print(_) | Op::Log { .. } | Op::Reorder { .. } | Op::Clocks(_) => passed(),
             Op::Alert { .. } | Op::Send { .. } | Op::Emit | Op::KeyedLimit { .. } => passed(),
         }
     }
@@ -392,6 +392,7 @@ impl IdText<'_> {
                 self.add(&"reorder");
                 self.key(key);
             }
+            Op::Clocks(_) => self.add(&"clocks"),
             Op::Limit(n) | Op::KeyedLimit { n, .. } => self.add(&("limit", n)),
             Op::Join(join) => self.join(join),
             // A table is identified by its name, and a view has no state of its own.

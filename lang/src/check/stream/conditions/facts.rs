@@ -171,6 +171,7 @@ impl<'p> RecordAnalysis<'p> {
                 KnownRecords { columns: self.columns(node, passed), ..input }
             }
             Op::Filter(_) | Op::Retype(_) | Op::Reorder { .. } | Op::Print(_) | Op::Log { .. } => input,
+            Op::Clocks(_) => input,
             Op::Emit | Op::Send { .. } | Op::Alert { .. } => input,
             _ => KnownRecords { columns: self.columns(node, |_| None), ..KnownRecords::default() },
         }
