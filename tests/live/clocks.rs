@@ -92,8 +92,8 @@ fn status_names_the_key_that_a_total_waits_for() {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_secs();
     let lagging = |(key, lag): (&str, u64)| format!("{}\n", json!({"ts": now - lag, "k": key}));
     send(door, "/", &[("fan", 0), ("pump", 360), ("meter", 120), ("skipped", 7200)].map(lagging).concat());
-    let status = wait_for_output(port, &["status"], "totals over stream In wait for");
-    assert!(status.contains("k \"pump\", whose clock is 6m"), "{status}");
+    let status = wait_for_output(port, &["status"], "totals over stream In wait for k \"pump\"");
+    assert!(!status.contains("meter") && !status.contains("skipped") && !status.contains("all is well"), "{status}");
 }
 
 #[test]

@@ -23,6 +23,8 @@ pub struct Progress<'c> {
     pub(super) at_cut: Option<i64>,
     /// The highest event time, up to and including this chunk. The end of the input implies no silence beyond it.
     pub highest: i64,
+    /// Set for the chunk in which time begins: the watermark that its first record would give if nothing held it back.
+    pub first: Option<i64>,
     /// The event time that corresponds to the wall clock. Set for an alarm in a live run.
     pub current: Option<i64>,
     pub gaps: &'c Gaps,
@@ -85,6 +87,7 @@ impl<'c> Progress<'c> {
         end: false,
         at_cut: None,
         highest: NEVER,
+        first: None,
         current: None,
         gaps: Gaps::NONE,
         silence_until: None,

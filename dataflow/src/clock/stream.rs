@@ -209,6 +209,7 @@ impl StreamClock {
             RecordOrder::ByKey => self.watermark.with_strict(chunk),
             RecordOrder::Sorted | RecordOrder::SortedOrByKey => self.watermark.over(chunk),
         };
+        progress.first = self.watermark.first(chunk, &progress);
         progress.highest = self.watermark.highest_clock(chunk);
         progress.gaps = &self.gaps;
         progress.lookups = self.lookups.as_ref().map(|lookups| Box::new(lookups.over(chunk)));

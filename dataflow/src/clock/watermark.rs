@@ -201,6 +201,22 @@ impl Watermark {
         clocks.chain(chunk_max).fold(self.floor, |a, b| a.max(*b))
     }
 
+    /// See [`Progress::first`]. Without any record, idle sources can begin the time of a new operator.
+    pub(super) fn first(&self, chunk: &Chunk, progress: &Progress) -> Option<i64> {
+        if self.highest_record() != NEVER || progress.start() != NEVER {
+            return None;
+        }
+        let delayed = |(source, time): (u32, i64)| {
+            let delay = self.terms.iter().filter(|term| term.reads(source)).map(|term| term.delay).max()?;
+            (time != NEVER).then(|| sub(time, delay))
+        };
+        let first = match &chunk.mixed {
+            Some(mixed) => mixed.records.iter().copied().find_map(delayed),
+            None => chunk.clocks.times().iter().find_map(|time| delayed((chunk.source, *time))),
+        };
+        first.or(Some(progress.after_chunk())).filter(|time| ![NEVER, FOREVER].contains(time))
+    }
+
     /// Resumes from a saved watermark. Sources that it does not contain start without a clock.
     pub fn restore(&mut self, saved: SavedWatermark) {
         for (source, clock) in self.clocks.iter_mut().enumerate() {

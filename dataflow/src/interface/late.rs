@@ -13,7 +13,7 @@ use super::clock_mover::ClockMovers;
 use crate::batch::result_rank::ResultRank;
 use crate::batch::whole::Whole;
 use crate::batch::{Chunk, Rows, phase};
-use crate::clock::keys::side_inputs::reads_corrections;
+use crate::clock::keys::side_inputs::{awaited_operators, reads_corrections};
 use crate::column::Column;
 use crate::decode::DeadRecord;
 use crate::encode::Encoder;
@@ -173,6 +173,12 @@ impl OperatorContext {
                  longer; {read}"
             );
         };
+        if !awaited_operators(self.plan(), self.node).is_empty() {
+            return format!(
+                "the slowest key that it waits for has passed it, so its own key is new, an hour behind, set back or was \
+                 offline; {read}"
+            );
+        }
         let cause = match (&self.node().op, self.plan().record_order(self.node)) {
             (Op::Sequence(_), RecordOrder::SortedOrByKey | RecordOrder::ByKey) => {
                 "its key has a later record, or the deadline that it would start has passed"

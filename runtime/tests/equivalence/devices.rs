@@ -60,7 +60,7 @@ impl Devices {
     pub fn generate(seed: u64, count: usize) -> Devices {
         use DeviceFault::{Buffers, Churn, Frozen, Offsets, Outliers, Repeats, Steps};
         let random = &mut Random::scrambled(seed);
-        let silent = random.pick(&[60_000, 600_000, 18_000_000]);
+        let silent = random.pick(&[15_000, 60_000, 600_000, 18_000_000]);
         let mut faults = vec![Offsets, Steps, Outliers, Frozen, Buffers, Repeats, Churn];
         let share = random.pick(&[0, 20, 20, 60]);
         faults.retain(|_| random.percent(share));

@@ -499,3 +499,32 @@ fn fleet_key_that_lags_by_less_than_a_minute_is_not_raised_by_the_end_of_a_file(
     let events = [reading(0, "dead", 0)].into_iter().chain((0..30).step_by(5).flat_map(round));
     assert_eq!(replay(streams, &Vec::from_iter(events)), ["15 dead raised"]);
 }
+
+#[test]
+fn fleet_key_whose_clock_was_set_back_is_not_raised_by_the_end_of_a_file() {
+    let streams = "stream S = Reading .watermark(per: k) .partition_by(k) .alarm(silent: 15s) .emit(k, alarm)";
+    let set_back = |time: i64| if time < 30 { time + HOUR } else { time };
+    let round = |time: i64| [reading(time, "a", 0), reading(time, "b", 0), reading(set_back(time), "set", 0)];
+    assert_eq!(replay(streams, &Vec::from_iter((0..120).step_by(5).flat_map(round))), [""; 0]);
+}
+
+/// Its records become doubtful after a minute, and then count at its clock.
+#[test]
+fn fleet_key_with_a_frozen_clock_is_not_silent() {
+    let streams = format!(
+        r#"{READING}
+stream S = Reading .from(broker, topic: "t0") .watermark(per: k) .partition_by(k) .alarm(silent: 15s) .emit(k, alarm)"#
+    );
+    Scenario::check_timed(Connector::Mqtt, &streams, 1, |run| {
+        run.start();
+        for time in (3..=120).step_by(3) {
+            run.skip_to(time);
+            run.publish(0, reading(time.min(9), "frozen", 0));
+        }
+        assert_eq!(run.results("alarm"), json!([]));
+        for time in 121..=140 {
+            run.skip_to(time);
+        }
+        assert_eq!(run.results("alarm"), json!(["raised"]));
+    });
+}

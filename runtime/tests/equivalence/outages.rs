@@ -222,3 +222,23 @@ fn restart_continues_an_outage() {
         });
     }
 }
+
+#[test]
+fn empty_windows_begin_with_the_first_event_although_an_outage_holds_the_watermark() {
+    let streams = r#"stream S = Reading .from(broker, topic: "t0"$START) .where(v > 5) .window(3s, empty: 7s)
+        .aggregate(n: count()) .emit(n)"#;
+    for (connector, start) in [(Connector::Kafka, r#", start: "earliest""#), (Connector::Mqtt, "")] {
+        Scenario::check_timed(connector, &streams.replace("$START", start), 1, |run| {
+            run.start();
+            run.skip_to(9);
+            run.disconnect();
+            for second in [10, 14, 18] {
+                run.skip_to(second);
+                run.publish(0, reading(second, "a", 0));
+            }
+            run.reconnect();
+            wait_until(run, 19, 60);
+            assert_eq!(summary(&run.lines()), ["15 0"]);
+        });
+    }
+}

@@ -11,7 +11,7 @@ use rarog_dataflow::clock::ClockMode;
 use rarog_dataflow::decode::{DecodedChunk, Decoder, TimeCarryChain};
 use rarog_dataflow::rt::{self, Intake, PipelineJob, PullResult, StartPoint};
 use rarog_dataflow::run::RunEnvironment;
-use rarog_lang::plan::Plan;
+use rarog_lang::plan::{Node, Op, Plan};
 use std::collections::VecDeque;
 use std::sync::Arc;
 
@@ -36,6 +36,12 @@ pub fn run(case: &Case, plan: &Arc<Plan>) -> Result<Vec<String>, String> {
     if case.is_jittered {
         merged.sort_by_key(|record| record.time);
     }
+    let foreign = Vec::from_iter(merged.drain(..before_first_event(&merged, plan)));
+    if !foreign.is_empty() {
+        now = foreign.iter().filter_map(|record| record.usable_time()).fold(now, i64::max);
+        input.push(Some(now), &payloads(&foreign));
+        input.chunks.back_mut().expect("it was just added").chunk.stop_clocks();
+    }
     // The wall clock matters only to timers and to future-dated rows.
     for records in merged.split_inclusive(|record| record.kind == RecordKind::FutureRow) {
         now = records.iter().filter_map(|record| record.usable_time()).fold(now, i64::max);
@@ -47,6 +53,17 @@ pub fn run(case: &Case, plan: &Arc<Plan>) -> Result<Vec<String>, String> {
     }
     input.end(Some(now));
     input.run()
+}
+
+/// Empty windows without keys begin with the first event of their own sources, and the reference has only one. Returns the
+/// number of records before that event, which must not advance its clock.
+fn before_first_event(merged: &[Record], plan: &Plan) -> usize {
+    let begins = |node: &&Node| matches!(&node.op, Op::Window { empty: Some(_), key, .. } if key.is_empty());
+    let Some(window) = plan.nodes.iter().find(begins) else { return 0 };
+    let inputs = || plan.streams[window.stream as usize].clock.iter().filter_map(|term| term.input);
+    let is_read =
+        |record: &Record| inputs().any(|input| *plan.inputs[input as usize].event == format!("E{}", record.topic));
+    merged.iter().position(|record| is_read(record) && record.usable_time().is_some()).unwrap_or(0)
 }
 
 /// Returns the results of the devices of a fleet. With per-key clocks, each runs alone, unless the end of a file decides.

@@ -416,6 +416,8 @@ impl KeyClock {
                 self.arrived = now;
                 doubt.since = listened;
             }
+        } else if kind == DoubtKind::Behind {
+            self.arrived = now;
         }
         self.doubt = Some(Box::new(doubt));
         match kind {

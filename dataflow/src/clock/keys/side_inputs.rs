@@ -46,9 +46,6 @@ pub fn key_columns(plan: &Plan, clock: usize) -> impl Iterator<Item = KeyColumn>
 }
 
 pub fn side_inputs(plan: &Plan, node: NodeId, mode: ClockMode) -> Vec<SideInput> {
-    if plan.key_clocks.is_empty() {
-        return Vec::new();
-    }
     let Some((clock, _)) = plan.key_clock(node) else {
         return awaited_operators(plan, node).into_iter().map(SideInput::Front).collect();
     };
@@ -66,8 +63,9 @@ pub fn side_inputs(plan: &Plan, node: NodeId, mode: ClockMode) -> Vec<SideInput>
 }
 
 /// Returns the operators with per-key clocks that one with a single watermark waits for.
-fn awaited_operators(plan: &Plan, node: NodeId) -> Vec<NodeId> {
-    if !matches!(plan.nodes[node as usize].op.properties().time, TimeDependence::Fires | TimeDependence::Expires) {
+pub fn awaited_operators(plan: &Plan, node: NodeId) -> Vec<NodeId> {
+    let time = plan.nodes[node as usize].op.properties().time;
+    if plan.key_clocks.is_empty() || !matches!(time, TimeDependence::Fires | TimeDependence::Expires) {
         return Vec::new();
     }
     let mut open = vec![node];

@@ -84,20 +84,24 @@ impl KeySteps<'_> {
         }
         let own = &mut self.key.state.time.own;
         let is_watched = self.time.silent.is_some() && own.clock.is_heard();
-        let step = stamp.saturating_sub(own.clock.dated);
+        let dated = own.clock.dated;
         let silence =
             if is_watched { clocks.lanes[0].longest_silence(own, of_lane(0), &clocks.listening) } else { FOREVER };
         let (verdict, jump) = clocks.lanes[0].read(own, of_lane(0), &clocks.listening);
         self.buffers.jumps.extend(jump.map(|jump| (tick, jump)));
+        if verdict == Verdict::Believed && self.key.state.watermark > self.key.state.own {
+            self.revisit(record);
+        }
+        let step = match verdict {
+            Verdict::Believed | Verdict::Pending => stamp,
+            Verdict::Doubtful { date: time } | Verdict::Set { from: time } => time,
+        }
+        .saturating_sub(dated);
+        if self.time.silent.is_some_and(|length| silence <= length && step > length) {
+            self.excuse(record, step - silence);
+        }
         match verdict {
-            Verdict::Believed => {
-                if self.key.state.watermark > self.key.state.own {
-                    self.revisit(record);
-                }
-                if self.time.silent.is_some_and(|length| silence <= length && step > length) {
-                    self.excuse(record, step - silence);
-                }
-            }
+            Verdict::Believed => {}
             Verdict::Pending => self.hold(record),
             Verdict::Doubtful { date } => self.redate(tick, date),
             Verdict::Set { from } => self.set_clock(record, from, stamp),
@@ -116,7 +120,7 @@ impl KeySteps<'_> {
         state.watermark = state.own;
     }
 
-    /// The timestamps have skipped more time than the key has been silent for.
+    /// The key's time has skipped more than the key has been silent for.
     #[cold]
     fn excuse(&mut self, record: u32, skipped: i64) {
         self.flush(position(record, phase::DIRECT));

@@ -33,7 +33,7 @@ use crate::state::arrival::Arrival;
 use crate::state::heap_size::{HeapSize, heap_size, without_heap};
 use crate::state::key::prefetch_texts;
 use crate::state::snapshot::{SnapshotError, SnapshotReader, SnapshotWriter};
-use crate::state::time::{FOREVER, NEVER};
+use crate::state::time::NEVER;
 use rarog_columns::cpu::prefetch_shared;
 use rarog_plan::plan::{Aggregate, AggregateFn, Key, Op};
 use std::num::NonZeroU32;
@@ -590,15 +590,12 @@ impl Operator for SlidingWindow {
         let evaluated = self.paused_input.take().map(|paused| *paused).or_else(|| ports.pop().flatten().map(evaluate));
         let firing = Firing { chunk, progress, context };
         let mut results = AggregateResults::new(&self.calls);
-        if progress.start() == NEVER
+        if let Some(first) = progress.first
             && matches!(context.node().op, Op::Window { from_start: true, .. })
             && !context.is_continued()
             && let Some(continuity) = &mut self.continuity
         {
-            let watermarks = [progress.before(progress.reaches(NEVER + 1) + 1), progress.after_chunk()];
-            if let Some(first) = watermarks.into_iter().find(|w| ![NEVER, FOREVER].contains(w)) {
-                continuity.start(first);
-            }
+            continuity.start(first);
         }
         let records = evaluated.as_ref().map_or(0, |evaluated| evaluated.rows.len());
         if let Some(evaluated) = evaluated {
