@@ -23,7 +23,7 @@ pub struct Progress<'c> {
     pub(super) at_cut: Option<i64>,
     /// The highest event time, up to and including this chunk. The end of the input implies no silence beyond it.
     pub highest: i64,
-    /// Set for the chunk in which time begins: the watermark that its first record would give if nothing held it back.
+    /// Set until time has begun: the watermark that the chunk's first record would give if nothing held it back.
     pub first: Option<i64>,
     /// The event time that corresponds to the wall clock. Set for an alarm in a live run.
     pub current: Option<i64>,

@@ -208,12 +208,9 @@ impl Watermark {
         }
         let delayed = |(source, time): (u32, i64)| {
             let delay = self.terms.iter().filter(|term| term.reads(source)).map(|term| term.delay).max()?;
-            (time != NEVER).then(|| sub(time, delay))
+            Some(sub(time, delay))
         };
-        let first = match &chunk.mixed {
-            Some(mixed) => mixed.records.iter().copied().find_map(delayed),
-            None => chunk.clocks.times().iter().find_map(|time| delayed((chunk.source, *time))),
-        };
+        let first = chunk.first_times().find_map(delayed);
         first.or(Some(progress.after_chunk())).filter(|time| ![NEVER, FOREVER].contains(time))
     }
 

@@ -50,10 +50,10 @@ pub struct ClockBounds {
 
 impl ClockBounds {
     pub fn apply(self, chunk: &mut Chunk) {
+        chunk.disorder.measured = self.stragglers;
         if let Some(limit) = self.limit {
             chunk.move_clocks(|clock| clock.min(limit));
         }
-        chunk.disorder.measured = self.stragglers;
     }
 }
 

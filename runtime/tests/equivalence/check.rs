@@ -130,6 +130,23 @@ fn compare_fleet(case: &Case, plan: &Arc<Plan>, actual: Vec<String>) -> Result<(
     compare("results differ from the reference", &reference::run_fleet(case, plan)?, &actual)
 }
 
+/// Drops the results that a correction replaces: that of the same window, or of a session that has grown.
+fn without_revised<'l>(firings: impl Iterator<Item = &'l String>) -> Vec<&'l String> {
+    let mut current: Vec<&String> = Vec::new();
+    for line in firings {
+        if field(line, "_revision").is_some() {
+            let shares = |other: &str, name| field(other, name) == field(line, name);
+            let window = current.iter().rposition(|other| shares(other, "k") && shares(other, "timestamp"));
+            let session = || current.iter().rposition(|other| shares(other, "k"));
+            if let Some(revised) = window.or_else(session) {
+                current.remove(revised);
+            }
+        }
+        current.push(line);
+    }
+    current
+}
+
 /// Checks that each event is read once, and that the stages which count their input have counted or reported all of it.
 pub fn account_for_events(case: &Case, lines: &[String]) -> Result<(), String> {
     let case = &as_read(case);
@@ -149,7 +166,9 @@ pub fn account_for_events(case: &Case, lines: &[String]) -> Result<(), String> {
             Some(before) => results(format!("S{before}")).count(),
             None => case.head.iter().flat_map(|topic| results(format!("Seen{topic}"))).count(),
         };
-        let counted: i64 = results(format!("S{stage}")).filter_map(|line| field(line, "n")).sum();
+        let firings = results(format!("S{stage}"));
+        let current = if case.has_key_clocks() { without_revised(firings) } else { firings.collect() };
+        let counted: i64 = current.into_iter().filter_map(|line| field(line, "n")).sum();
         let late = starting(format!("dead letter of S{stage}:")).count();
         if counted as usize + late != input {
             return Err(format!(

@@ -59,7 +59,7 @@ pub struct Disorder {
     within: Vec<Straggler>,
     /// The [`peaks`] of `within`.
     peaks: Vec<Straggler>,
-    /// Those that the intake has found, which knows the units.
+    /// Those that the intake has found, which knows the units. See also [`Chunk::move_clocks`].
     pub measured: Vec<Straggler>,
     /// Whether the chunk's clocks are times of its records. The intake may have moved them.
     pub has_record_clocks: bool,
@@ -137,6 +137,14 @@ impl Chunk {
         first.into_iter().chain(within).find(|(time, clock)| clock.saturating_sub(*time) > MAX_DISORDER)
     }
 
+    /// Returns the source and the time of each record that can be the first of its source.
+    pub fn first_times(&self) -> impl Iterator<Item = (u32, i64)> {
+        let kept = self.disorder.measured.iter().filter(|of| of.disorder() == 0).map(|of| (of.source, of.time));
+        let mixed = self.mixed.iter().flat_map(|mixed| mixed.records.iter().copied());
+        let own = if self.mixed.is_some() { &[] } else { self.clocks.times() };
+        kept.chain(mixed).chain(own.iter().map(|time| (self.source, *time))).filter(|(_, time)| *time != i64::MIN)
+    }
+
     /// Lets its records advance no clock.
     pub fn stop_clocks(&mut self) {
         self.clocks.to_mut().fill(i64::MIN);
@@ -144,7 +152,13 @@ impl Chunk {
     }
 
     /// Replaces each clock by a function of it that keeps their order, and that changes the first or the last if it changes any.
+    /// If the first record loses its clock, its time is kept as that of a straggler which is not behind.
     pub fn move_clocks(&mut self, moved: impl Fn(i64) -> i64) {
+        if let Some((record, &time)) = (0..).zip(self.clocks.times()).find(|(_, time)| **time != i64::MIN)
+            && moved(time) == i64::MIN
+        {
+            self.disorder.measured.insert(0, Straggler { record, source: self.source, time, clock: time });
+        }
         let clocks = self.clocks.to_mut();
         if clocks.first().into_iter().chain(clocks.last()).any(|clock| moved(*clock) != *clock) {
             self.disorder.has_record_clocks = false;

@@ -95,14 +95,15 @@ impl Listening {
         if std::mem::replace(&mut self.is_file, is_file) != is_file {
             self.sources.fill(SourceListening::NEW);
         }
-        let Some(now) = chunk.now.filter(|_| !self.is_file) else {
+        if self.is_file {
             let advanced = chunk.advanced_to().unwrap_or(NEVER);
             for source in &mut self.sources {
                 source.heard = source.heard.max(advanced);
                 source.state = SourceState::Listening;
             }
             return false;
-        };
+        }
+        let Some(now) = chunk.now else { return false };
         let mut has_changed = false;
         // The keys of a source that has ended, as a history does, listen at the others.
         let mut others = None::<Listened>;

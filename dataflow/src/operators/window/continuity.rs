@@ -95,11 +95,15 @@ impl Continuity {
         self.due.first_key_value().map(|(end, _)| *end)
     }
 
-    /// Begins the empty windows of a stream without keys with the first whole one after its first watermark.
+    /// Begins the empty windows of a stream without keys with the first whole one after `w`, unless they begin earlier.
     pub fn start(&mut self, w: i64) {
         let Some((empty, _)) = self.empty else { return };
+        let has_started = self.keys() > 0;
         let (slot, _) = self.table.slot(&KeyColumns::new(Vec::new(), 1), 0);
         self.grow();
+        if has_started && self.keys[slot].last_end <= i128::from(w) + i128::from(empty) {
+            return;
+        }
         let mut end = i128::from(w);
         while self.grid.start(self.grid.first_end(end)) < w.into() {
             end = self.grid.first_end(end);
