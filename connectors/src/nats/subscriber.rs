@@ -43,7 +43,7 @@ pub(super) struct SubscriberSetup {
     pub connect_timeout: Option<Duration>,
 }
 
-pub(super) struct Subscriptions {
+pub(super) struct SubjectSubscribers {
     /// One for each filter.
     open: Vec<Subscriber>,
     /// Draining it sends a PING and nothing else. The library has no other round trip that needs no permission.
@@ -129,7 +129,7 @@ impl SourceSetup for SubscriberSetup {
 }
 
 impl SubscriberSetup {
-    pub async fn subscribe(&self) -> Result<(NatsConnection, Subscriptions), StepFailure> {
+    pub async fn subscribe(&self) -> Result<(NatsConnection, SubjectSubscribers), StepFailure> {
         let connection = self.config.connect().await?;
         let mut ended = None;
         if let Some(filter) = self.filters.first() {
@@ -141,7 +141,7 @@ impl SubscriberSetup {
             open.push(self.subscribe_to(filter, &connection).await?);
         }
         connection.settle().await?;
-        Ok((connection, Subscriptions { open, ended }))
+        Ok((connection, SubjectSubscribers { open, ended }))
     }
 
     async fn subscribe_to(&self, filter: &str, connection: &NatsConnection) -> Result<Subscriber, StepFailure> {
@@ -155,7 +155,7 @@ impl SubscriberSetup {
     async fn read(
         &self,
         connection: &NatsConnection,
-        Subscriptions { open, ended }: Subscriptions,
+        SubjectSubscribers { open, ended }: SubjectSubscribers,
         shared: &SharedSubscriber,
     ) -> StepFailure {
         // A queue group gets a message once, whichever of its subscriptions match.

@@ -47,7 +47,9 @@ impl OperatorContext {
             let window = rows.released.as_ref().map(|released| released[row]);
             let (time, revision) = window.map_or((rows.time[row], 0), |window| (window.end, window.revision));
             let firing = || Some(RecordCause::of([rank.key, time.wrapping_sub(gap).cast_unsigned(), revision]));
-            rank.cause = rank.cause.resolve(firing).map_or(rank.cause, RowCause::own);
+            // A session with `max:` is known by its first record, which its corrections share.
+            let cause = if revision > 0 { firing() } else { rank.cause.resolve(firing) };
+            rank.cause = cause.map_or(rank.cause, RowCause::own);
         }
     }
 }
