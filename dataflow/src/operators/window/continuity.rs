@@ -209,9 +209,11 @@ impl Continuity {
         if let Some(next) = self.next_empty_end(slot) {
             self.due.entry(next).or_default().push(slot);
         } else if !self.keys[slot].has_values {
-            self.keys[slot].key = Arc::default();
             self.held.reset(slot);
-            self.table.remove(slot);
+            // A stream without keys remembers that its empty windows have begun.
+            if !std::mem::take(&mut self.keys[slot].key).is_empty() {
+                self.table.remove(slot);
+            }
         }
     }
 
