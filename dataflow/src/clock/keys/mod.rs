@@ -236,8 +236,8 @@ impl KeyClocks {
         Some(Front::up_to(heard.saturating_sub(self.idle())))
     }
 
-    /// Adds a key to a front, unless it no longer counts. One that has anything open comes with the deadline of its next
-    /// silence.
+    /// Adds a key to a front, unless it no longer counts. `open` is set if it has pending results, to the deadline
+    /// of its next `silent:`.
     pub fn add_to_front(
         &self,
         front: &mut Front,

@@ -72,20 +72,7 @@ pub(super) fn key_clocks(
     if clauses.is_empty() {
         return clocks;
     }
-    let mut keys: BTreeMap<StreamId, Origins> = BTreeMap::new();
-    // An invalid key must not cause follow-on errors.
-    let has_errors = expressions.error_count() > 0;
-    for (stream, clause) in clauses {
-        match graph.origins(clause.at) {
-            Some(origins) => _ = keys.insert(*stream, origins),
-            None if has_errors => {}
-            None => {
-                let message = format!("per: requires a field of the input events, but {} is computed", clause.field);
-                let help = "put it on a stream that reads the events, or use the field that the value is computed from";
-                expressions.report(Diagnostic::new("E0512", clause.span, message).help(help));
-            }
-        }
-    }
+    let keys = key_origins(graph, clauses, expressions);
     // For each node, the streams whose `per:` clauses apply to its records.
     let mut followed: Vec<BTreeSet<StreamId>> = Vec::with_capacity(graph.nodes.len());
     // For each node, those of them whose events reach its output without passing an operator with per-key clocks.
@@ -152,6 +139,29 @@ pub(super) fn key_clocks(
         }
     }
     clocks
+}
+
+/// Returns the origins of the key of each clause, and reports the keys that are computed.
+fn key_origins(
+    graph: &Graph,
+    clauses: &BTreeMap<StreamId, KeyClause>,
+    expressions: &mut Expressions,
+) -> BTreeMap<StreamId, Origins> {
+    let mut keys = BTreeMap::new();
+    // An invalid key must not cause follow-on errors.
+    let has_errors = expressions.error_count() > 0;
+    for (stream, clause) in clauses {
+        match graph.origins(clause.at) {
+            Some(origins) => _ = keys.insert(*stream, origins),
+            None if has_errors => {}
+            None => {
+                let message = format!("per: requires a field of the input events, but {} is computed", clause.field);
+                let help = "put it on a stream that reads the events, or use the field that the value is computed from";
+                expressions.report(Diagnostic::new("E0512", clause.span, message).help(help));
+            }
+        }
+    }
+    keys
 }
 
 fn add_operator(clocks: &mut Vec<KeyClock>, columns: Origins, operator: KeyClockOperator) {

@@ -29,7 +29,7 @@ pub enum PerKeyEntry<State> {
     Resident(u64, State, Option<StateParts>),
     /// In a state from before clocks could spill, a key whose operator follows in another entry.
     Spilled(u64, State, KeyFacts, KeyDeadlines),
-    /// That operator.
+    /// The operator of a [`PerKeyEntry::Spilled`] key.
     Operator(u64, StateParts),
     /// A key on disk.
     Stored(u64, State, KeyDeadlines, Option<(KeyFacts, StateParts)>),
