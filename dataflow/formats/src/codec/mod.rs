@@ -3,6 +3,7 @@
 //! A decoder hands typed values to a [`DecodedPayload`], so that declarations, event time and limits work as for JSON
 //! (docs/adr/0021-formats-hand-over-typed-values.md). Codecs know nothing about connectors.
 
+#[cfg(feature = "avro")]
 #[cfg_attr(not(feature = "protobuf"), expect(dead_code, reason = "only the registry resolves schemas"))]
 mod avro;
 mod bytes;
@@ -16,7 +17,6 @@ pub(crate) mod logical;
 mod msgpack;
 #[cfg(feature = "protobuf")]
 mod protobuf;
-#[cfg(feature = "avro")]
 mod record_names;
 #[cfg(all(feature = "avro", feature = "protobuf"))]
 mod registered;
@@ -27,7 +27,7 @@ mod typed_record;
 pub(crate) use decoded::shortest_float;
 pub(crate) use decoded::{DecodedPayload, Rejection};
 pub use detect::{FormatDetector, is_like_protobuf};
-pub(crate) use record_names::{NAMES_MEMBER, RecordNames, with_names};
+pub(crate) use record_names::{NAMES_MEMBER, RecordNames};
 #[cfg(all(feature = "avro", feature = "protobuf"))]
 pub use registered::{RegisteredText, RegistrySchema};
 pub(crate) use typed_record::{KEY_END, TypedRecord, names, write_member};
@@ -114,7 +114,7 @@ fn schema_bytes(settings: &CodecUse) -> Result<Vec<u8>, &'static str> {
 }
 
 /// Returns whether `member` is an envelope field, which every output has and a schema may omit.
-#[cfg(feature = "avro")]
+#[cfg(any(feature = "avro", feature = "protobuf"))]
 fn is_envelope(member: &str) -> bool {
     matches!(member, "event_type" | "timestamp")
 }

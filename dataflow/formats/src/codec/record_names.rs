@@ -1,7 +1,5 @@
 //! The names that a schema gives the type of a record.
 
-use rarog_plan::value::text::write_json_string;
-
 /// Starts the JSON that a payload with a registered schema is converted to.
 pub(crate) const NAMES_MEMBER: &str = "{\"@rarog:record\":";
 
@@ -16,9 +14,10 @@ pub(crate) struct RecordNames<'n> {
 
 /// Adds the names to a JSON object.
 #[cfg_attr(not(all(feature = "avro", feature = "protobuf")), expect(dead_code))]
+#[cfg(all(feature = "avro", feature = "protobuf"))]
 pub(crate) fn with_names(object: &str, names: &str) -> String {
     let mut json = String::from(NAMES_MEMBER);
-    write_json_string(&mut json, names);
+    rarog_plan::value::text::write_json_string(&mut json, names);
     json += if object == "{}" { "" } else { "," };
     json + &object[1..]
 }

@@ -3,7 +3,7 @@
 use super::avro::{AvroSchema, WriteOptions};
 use super::protobuf::{compile_texts, write_json, write_message};
 use super::{DecodedPayload, Rejection};
-use crate::codec::with_names;
+use crate::codec::record_names::with_names;
 use prost_reflect::{DynamicMessage, FileDescriptor, MessageDescriptor};
 use rarog_columns::json::value::read;
 use rarog_columns::limits::message_bytes;

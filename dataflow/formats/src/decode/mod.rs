@@ -75,7 +75,6 @@ pub use reading::{TopicReading, TopicReadings};
 pub use record_key::RecordKey;
 pub use record_lines::RecordLines;
 pub use recorded::{RecordedMessage, TranslatedRecord};
-#[cfg(all(feature = "avro", feature = "protobuf"))]
 pub use text_chunk::{
     OffsetMapper, RecordSource, SourceFile, TEXT_CHUNK_BYTES, TextChunk, TextForm, TextSyntax, chunk_bytes,
 };

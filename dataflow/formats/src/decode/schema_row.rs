@@ -19,7 +19,7 @@ pub(super) fn has_names(payload: &[u8]) -> bool {
     payload.starts_with(NAMES_MEMBER.as_bytes())
 }
 
-/// Reverses [`with_names`].
+/// Reverses `with_names`.
 pub(super) fn without_names(json: &str) -> Option<(String, RecordNames<'_>)> {
     let (list, rest) = json.strip_prefix(NAMES_MEMBER)?.strip_prefix('"')?.split_once('"')?;
     Some((["{", rest.strip_prefix(',').unwrap_or(rest)].concat(), RecordNames { list, is_selected: true }))
