@@ -21,7 +21,7 @@ JOBS = {"w1": "sensors", "w2": "sensors", "w3": "sensors", "w4": "sensors", "w5"
         "nested": "changes", "items": "changes", "optional": "sparse", "csv": "rows"}
 JOBS |= dict.fromkeys(["velocity", "rise", "percentile", "per-key", "remember", "trailing", "alarm", "function", "texts", "windows"], "sensors")
 JOBS |= dict.fromkeys(["relative", "lowest", "alternatives", "idle-keys", "two-files", "csv-output"], "sensors")
-JOBS |= {"process": "changes", "lines": "requests"}
+JOBS |= {"process": "changes", "lines": "requests", "live-alarm": "sensors"}
 PROGRAMS = HERE / "throughput/programs"
 # The arguments of `rarog run`, in the folder of the events.
 RUNS = {
@@ -35,6 +35,8 @@ SMALL, LARGE, TOLERANCE = 20_000, 120_000, 1.05
 def instructions(engine, rarog, job, events, folder):
     data = inputs.generate(Path(rarog), JOBS[job], events, Path(folder, f"{JOBS[job]}-{events}"))
     command = [rarog, "run", "--threads", "1", *RUNS[job]] if job in RUNS else [engine, PROGRAMS / f"{job}.vpl", data]
+    if job == "live-alarm":
+        command = [engine, PROGRAMS / "alarm.vpl", data, "--live"]
     valgrind = ["valgrind", "--tool=cachegrind", "--cache-sim=no", f"--cachegrind-out-file={folder}/out"]
     report = subprocess.run(valgrind + command, cwd=data.parent, check=True, capture_output=True, text=True).stderr
     return int(re.search(r"I +refs: +([\d,]+)", report)[1].replace(",", ""))

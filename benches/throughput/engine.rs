@@ -1,10 +1,10 @@
-//! `engine PROGRAM EVENTS`: runs a program on JSON lines or CSV, and prints the output count, the time per event and the
-//! peak memory beyond the input.
+//! `engine PROGRAM EVENTS [--live]`: runs a program on JSON lines or CSV, and prints the output count, the time per event and
+//! the peak memory beyond the input. With `--live`, the events arrive now, and alarms have their default clocks.
 //!
 //! It needs only the compiler and the dataflow, so it builds in a third of the time of `rarog`.
 
 use parking_lot::Mutex;
-use rarog_dataflow::batch::Chunk;
+use rarog_dataflow::batch::{Chunk, Listened};
 use rarog_dataflow::clock::ClockMode;
 use rarog_dataflow::decode::{DeadRecord, Decoder, TEXT_CHUNK_BYTES, TimeCarryChain};
 use rarog_dataflow::rt::{self, Intake, PipelineJob, PullResult};
@@ -13,13 +13,15 @@ use rarog_dataflow::text::{FormGuess, TextCutter, guess};
 use std::error::Error;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, UNIX_EPOCH};
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 struct Replay {
     decoder: Decoder,
+    /// The wall-clock time of a live run.
+    now: Option<i64>,
     state: Mutex<ReplayState>,
 }
 
@@ -43,7 +45,8 @@ impl Intake for Replay {
         let chunk_bytes = self.decoder.chunk_bytes();
         let line_end = state.rest.get(chunk_bytes..).and_then(|beyond| memchr::memchr(b'\n', beyond));
         let (lines, rest) = state.rest.split_at(line_end.map_or(state.rest.len(), |end| chunk_bytes + end + 1));
-        let chunk = Chunk { seq: state.chunks, end: rest.is_empty(), ..Chunk::default() };
+        let listening = self.now.map(|until| Arc::new(vec![Listened { until, ..Listened::default() }]));
+        let chunk = Chunk { seq: state.chunks, end: rest.is_empty(), now: self.now, listening, ..Chunk::default() };
         let began = Instant::now();
         let carry = state.carries.carry();
         let decoded = match &mut state.cutter {
@@ -75,11 +78,18 @@ impl Host for Replay {
 }
 
 fn main() -> Result<(), Box<dyn Error>> {
-    let [_, program, events] = &std::env::args().collect::<Vec<_>>()[..] else {
-        return Err("usage: engine PROGRAM EVENTS".into());
+    let arguments = Vec::from_iter(std::env::args().skip(1));
+    let (program, events, now) = match &arguments[..] {
+        [program, events] => (program, events, None),
+        [program, events, flag] if flag == "--live" => (program, events, Some(UNIX_EPOCH.elapsed()?.as_nanos() as i64)),
+        _ => return Err("usage: engine PROGRAM EVENTS [--live]".into()),
     };
     let compiled = rarog_lang::compile::compile(&std::fs::read_to_string(program)?, &Default::default());
-    let plan = Arc::new(compiled.plan.ok_or_else(|| format!("{:?}", compiled.diagnostics))?);
+    let mut plan = compiled.plan.ok_or_else(|| format!("{:?}", compiled.diagnostics))?;
+    if now.is_some() {
+        plan.add_default_clocks();
+    }
+    let plan = Arc::new(plan);
     let mut state = ReplayState { rest: std::fs::read(events)?.leak(), ..ReplayState::default() };
     let input_kib = state.rest.len() / 1024;
     if let FormGuess::Form { form, begin, .. } =
@@ -88,9 +98,9 @@ fn main() -> Result<(), Box<dyn Error>> {
         state.rest = &state.rest[begin as usize..];
         state.cutter = Some(TextCutter::new(&form, begin, None));
     }
-    let replay = Arc::new(Replay { decoder: Decoder::new(&plan), state: Mutex::new(state) });
+    let replay = Arc::new(Replay { decoder: Decoder::new(&plan), now, state: Mutex::new(state) });
     let env = Arc::new(RunEnvironment::new(&plan));
-    let clock_mode = ClockMode::REPLAY;
+    let clock_mode = if now.is_some() { ClockMode::live(1) } else { ClockMode::REPLAY };
     let host = replay.clone();
     let intake = replay.clone();
     let began = Instant::now();

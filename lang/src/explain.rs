@@ -3,14 +3,11 @@
 
 use crate::connector_kind::{KindDeclaration, matching_text, parameter_value};
 use crate::describe::{self, duration, operator};
-use crate::plan::{CHANGE_MEMBER, Connector, Input, Op, Plan, Subscription, TABLE_MEMBER};
+use crate::plan::{CHANGE_MEMBER, Connector, IDLE_NS, Input, Op, Plan, Subscription, TABLE_MEMBER};
 use crate::value::Value;
 use std::collections::BTreeSet;
 use std::fmt::Write;
 use std::sync::Arc;
-
-/// The default wall-clock idle timeout, after which a source no longer holds back the watermark.
-pub(crate) const IDLE_NS: i64 = 10_000_000_000;
 
 /// Explains a plan. The descriptions of connectors come from `kinds`.
 pub fn explain(plan: &Plan, kinds: &[&KindDeclaration]) -> String {

@@ -76,11 +76,12 @@ const FILE_RUNS: [(&str, &str); 17] = [
 ];
 
 /// Interrupted runs with per-key clocks: the program, its input, and the folder of its checkpoint.
-const PER_KEY_RUNS: [(&str, &str, &str); 4] = [
+const PER_KEY_RUNS: [(&str, &str, &str); 5] = [
     ("0.4.0/per-key.vpl", "0.4.0/per-key/input.jsonl", "0.4.0/per-key"),
     ("0.4.0/per-key.vpl", "0.4.0/per-key/input.jsonl", "0.5.0/per-key"),
     ("0.5.0/gaps.vpl", "0.5.0/recording/input.evt", "0.5.0/gaps"),
     ("0.5.0/gaps.vpl", "0.5.0/recording/input.evt", "0.5.0/gaps-spilled"),
+    ("0.6.0/alarms.vpl", "0.6.0/alarms-recording.evt", "0.6.0/alarms"),
 ];
 
 /// The stored results include the absences after the last event.

@@ -103,3 +103,15 @@ fn file_source_is_sorted() {
         assert_eq!(rarog(&["run", &program, "--checkpoint-dir", &folder]).exits(0).stdout, expected, "{path}");
     }
 }
+
+/// Sorted by time, the clock that is a day ahead makes the others seem to have stopped.
+#[test]
+fn summary_shows_the_silences_at_the_end_of_a_file() {
+    let scratch = Scratch::new("final-silences");
+    let program = "event R: ts: timestamp, k: int, v: int
+        stream Quiet = R .watermark(per: k) .partition_by(k) .alarm(silent: 1m) .emit(k)";
+    let rows = ["1700000000000,1,0\n", "1700000001000,2,0\n", "1700086400000,3,0\n"].map(String::from);
+    let finished = rarog(&["run", &scratch.file("program.vpl", program), "--input", &csv(&scratch, "in.csv", &rows)]);
+    let line = "keys that are silent at the end of the input, whose time is 2023-11-15T22:13:20Z: 2";
+    assert_eq!(finished.exits(0).stderr_has(&[line]).stdout.lines().count(), 2);
+}

@@ -397,7 +397,7 @@ fn edits_keep_alarms() {
     assert_eq!(changes(&wait_for_data(&process, 1)), ["a raised"]);
     stop(process);
     let process = start("when: v > 6, clear: v < 2, delay: 2s, repeat: 1h, commands: B");
-    send(port, "/", &readings(&[(16, "a", 3), (17, "a", 1)]));
+    send(port, "/", &readings(&[(16, "b", 9), (16, "a", 3), (17, "a", 1)]));
     assert_eq!(changes(&wait_for_data(&process, 2)), ["b raised", "a cleared"]);
 }
 

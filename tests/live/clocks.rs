@@ -88,12 +88,16 @@ fn status_names_the_key_that_a_total_waits_for() {
         "connector door = http(port: {door})\nevent E: ts: timestamp, k: str\n\
          stream In = E .from(door) .watermark(per: k)\nstream Total = In .window(1m) .aggregate(n: count()) .emit(n)"
     );
-    let (_process, port) = start(&directory, &program);
+    let (mut process, port) = start(&directory, &program);
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_secs();
     let lagging = |(key, lag): (&str, u64)| format!("{}\n", json!({"ts": now - lag, "k": key}));
     send(door, "/", &[("fan", 0), ("pump", 360), ("meter", 120), ("skipped", 7200)].map(lagging).concat());
     let status = wait_for_output(port, &["status"], "totals over stream In wait for k \"pump\"");
     assert!(!status.contains("meter") && !status.contains("skipped") && !status.contains("all is well"), "{status}");
+    process.signal("TERM");
+    process.wait(TIMEOUT);
+    let (_process, port) = start(&directory, &program);
+    wait_for_output(port, &["status"], "totals over stream In wait for k \"pump\"");
 }
 
 #[test]

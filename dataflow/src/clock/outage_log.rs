@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 #[derive(Clone, Default, Serialize, Deserialize)]
 pub(crate) struct OutageLog {
-    closed: OutagePeriods,
+    pub closed: OutagePeriods,
     open: Option<OutagePeriod>,
     /// The outages that ended up to this wall-clock time are in `closed`.
     noted_until: Option<i64>,

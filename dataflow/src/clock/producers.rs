@@ -62,7 +62,7 @@ impl Producers {
 
     /// Returns the producers of `node` that can emit without input.
     pub(super) fn all(&self, plan: &Plan, node: NodeId) -> BTreeSet<NodeId> {
-        let mut all = upstream(plan, node);
+        let mut all = plan.upstream(node);
         all.retain(|id| emits_without_input(plan, &plan.nodes[*id as usize]));
         all.extend(&self.windows);
         all
@@ -75,17 +75,7 @@ fn emit_after_watermark(plan: &Plan, node: NodeId) -> bool {
         Op::Sequence(_) | Op::Join(_) | Op::Alarm(_) => emits_without_input(plan, node),
         op => op.emits_after_watermark(),
     };
-    upstream(plan, node).into_iter().any(|id| emits_after(&plan.nodes[id as usize]))
-}
-
-/// Returns the operators that the records of a node derive from, other than through a looked-up table.
-pub(super) fn upstream(plan: &Plan, node: NodeId) -> BTreeSet<NodeId> {
-    let mut open = vec![node];
-    let mut upstream = BTreeSet::new();
-    while let Some(id) = open.pop() {
-        open.extend(plan.nodes[id as usize].record_inputs().iter().filter(|input| upstream.insert(**input)));
-    }
-    upstream
+    plan.upstream(node).into_iter().any(|id| emits_after(&plan.nodes[id as usize]))
 }
 
 pub(super) fn emits_without_input(plan: &Plan, node: &Node) -> bool {

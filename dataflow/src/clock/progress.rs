@@ -27,6 +27,8 @@ pub struct Progress<'c> {
     pub first: Option<i64>,
     /// The event time that corresponds to the wall clock. Set for an alarm in a live run.
     pub current: Option<i64>,
+    /// The wall-clock time, if the clock of an alarm's key is known to be far behind it.
+    pub wall_ahead: Option<i64>,
     pub gaps: &'c Gaps,
     /// Set for a key with its own clock. Only the silences that end before this time have lasted long enough.
     pub silence_until: Option<i64>,
@@ -89,6 +91,7 @@ impl<'c> Progress<'c> {
         highest: NEVER,
         first: None,
         current: None,
+        wall_ahead: None,
         gaps: Gaps::NONE,
         silence_until: None,
         muted_until: NEVER,

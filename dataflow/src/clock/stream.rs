@@ -8,6 +8,7 @@ use super::{ClockContext, LookupProgress, Progress, SavedWatermark, Watermark, W
 use crate::batch::outage::Loss;
 use crate::batch::{Chunk, Rows};
 use crate::state::gaps::{Gap, Gaps, RecordedGaps};
+use crate::state::outages::OutagePeriods;
 use crate::state::time::{FOREVER, NEVER, RestoredClock};
 use rarog_plan::plan::{ClockTerm, NodeId, Op, Plan, RecordOrder, Window};
 use serde::{Deserialize, Serialize};
@@ -60,6 +61,11 @@ impl SavedClock {
             lookup_tolerance: None,
             outage_log: OutageLog::default(),
         }
+    }
+
+    /// Returns the gaps and outages that have ended.
+    pub fn past(&self) -> (RecordedGaps, OutagePeriods) {
+        (self.outages.gaps.without_open(), self.outage_log.closed.clone())
     }
 }
 

@@ -13,7 +13,7 @@ use super::clock_mover::ClockMovers;
 use crate::batch::result_rank::ResultRank;
 use crate::batch::whole::Whole;
 use crate::batch::{Chunk, Rows, phase};
-use crate::clock::keys::side_inputs::{awaited_operators, reads_corrections};
+use crate::clock::keys::side_inputs::reads_corrections;
 use crate::column::Column;
 use crate::decode::DeadRecord;
 use crate::encode::Encoder;
@@ -173,7 +173,7 @@ impl OperatorContext {
                  longer; {read}"
             );
         };
-        if !awaited_operators(self.plan(), self.node).is_empty() {
+        if !self.plan().awaited_operators(self.node).is_empty() {
             return format!(
                 "the slowest key that it waits for has passed it, so its own key is new, an hour behind, set back or was \
                  offline; {read}"

@@ -16,7 +16,9 @@ pub use keys::KeyEvaluator;
 
 use crate::batch::{Chunk, Rows};
 use crate::clock::Progress;
+use crate::column::Column;
 use crate::observe::gauge::StateFootprint;
+use crate::state::key::KeyColumns;
 use crate::state::snapshot::{SnapshotError, SnapshotReader, SnapshotWriter};
 use crate::state::time::ClockStep;
 use std::sync::Arc;
@@ -28,6 +30,14 @@ pub enum Postponement {
     From(i64),
     /// Its timestamps have skipped this many ns.
     By(i64),
+}
+
+/// The rows of an operator's first input, with what it computes from each. The instances of all keys share them.
+pub struct EvaluatedRows {
+    pub rows: Rows,
+    pub keys: KeyColumns,
+    /// Each operator has its own order.
+    pub values: Vec<Option<Column>>,
 }
 
 /// A dataflow operator and its state.
@@ -53,6 +63,23 @@ pub trait Operator {
         ports: Vec<Option<Rows>>,
         context: &OperatorContext,
     ) -> Option<Rows>;
+
+    /// Prepares rows for [`Operator::apply_selected`], if that is faster than a copy of each key's.
+    fn evaluate(&mut self, _rows: &Rows, _context: &OperatorContext) -> Option<EvaluatedRows> {
+        None
+    }
+
+    /// Like [`Operator::apply`], for some rows of the first input.
+    fn apply_selected(
+        &mut self,
+        chunk: &Arc<Chunk>,
+        progress: &Progress,
+        evaluated: &EvaluatedRows,
+        selected: &[u32],
+        context: &OperatorContext,
+    ) -> Option<Rows> {
+        self.apply(chunk, progress, vec![Some(evaluated.rows.take(selected))], context)
+    }
 
     /// Returns whether the operator keeps state between chunks.
     fn has_state(&self) -> bool;

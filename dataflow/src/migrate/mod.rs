@@ -70,7 +70,7 @@ pub(crate) fn read(
     if version == STATE_VERSION {
         return restore(from);
     }
-    let has_key_clocks = context.plan().key_clock(context.node).is_some();
+    let has_key_clocks = context.plan().declared_key_clock(context.node).is_some();
     if let WITHOUT_CAUSES..=WITH_FLEET_TIME = version {
         let mut common = from.common_bytes();
         let clock = match version {

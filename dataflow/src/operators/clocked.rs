@@ -1,5 +1,6 @@
 //! An operator together with the clock that tells it the time.
 
+use super::alarm::clock_change::{with_key_clocks, with_single_watermark};
 use super::build::{build_keyed, build_operator};
 use super::keyed::spilling::Spilling;
 use super::watermark::per_key::PerKey;
@@ -8,9 +9,12 @@ use crate::clock::history::StreamHistory;
 use crate::clock::keys::side_inputs::reads_corrections;
 use crate::clock::{Progress, StreamClock, WatermarkSpan};
 use crate::interface::{Operator, OperatorContext};
+use crate::limits::{max_ahead, max_ahead_ns};
 use crate::state::snapshot::{SnapshotError, SnapshotReader, SnapshotWriter};
+use crate::state::time::FOREVER;
 use rarog_plan::plan::{Op, Window};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 /// Spreads the epochs of a key over the range of hashes.
 const EPOCH_MULTIPLIER: u64 = 0x9E37_79B9_7F4A_7C15;
@@ -21,6 +25,8 @@ pub(crate) struct ClockedOperator<O: ?Sized = dyn Operator + Send> {
     clock: Option<Box<StreamClock>>,
     /// Whether it would count a corrected window twice.
     refuses_corrections: bool,
+    /// See [`Plan::refuses_future`](rarog_plan::plan::Plan::refuses_future).
+    refuses_future: bool,
 }
 
 fn has_deadlines(op: &Op) -> bool {
@@ -34,6 +40,25 @@ fn without_corrections(port: usize, rows: Rows, context: &OperatorContext) -> Op
     let (late, kept): (Vec<u32>, Vec<u32>) = (0..rows.len() as u32).partition(|row| rows.is_correction(*row as usize));
     for row in late {
         context.late(port, &rows, row as usize);
+    }
+    rows.select(&kept)
+}
+
+fn without_future(port: usize, rows: Rows, chunk: &Chunk, context: &OperatorContext) -> Option<Rows> {
+    let latest = chunk.now.map_or(FOREVER, |now| now.saturating_add(max_ahead_ns()));
+    if rows.time.iter().all(|time| *time <= latest) {
+        return Some(rows);
+    }
+    let (future, kept): (Vec<u32>, Vec<u32>) =
+        (0..rows.len() as u32).partition(|row| rows.time[*row as usize] > latest);
+    context.shared.env.counters.future.fetch_add(future.len() as u64, Ordering::Relaxed);
+    for row in future {
+        let detail = format!(
+            "its timestamp is more than {} ahead of the clock, and the stream has a single watermark. If it is local time, \
+             specify the zone: .from(…, time_zone: …); to use each device's own clock: .watermark(per: …)",
+            max_ahead()
+        );
+        context.dead("future", detail, chunk, &rows, context.input_layout(port), row as usize);
     }
     rows.select(&kept)
 }
@@ -53,7 +78,8 @@ impl ClockedOperator {
 
     /// Forgets that it can move to another thread.
     pub fn into_local(self) -> ClockedOperator<dyn Operator> {
-        ClockedOperator { operator: self.operator, clock: self.clock, refuses_corrections: self.refuses_corrections }
+        let ClockedOperator { operator, clock, refuses_corrections, refuses_future } = self;
+        ClockedOperator { operator, clock, refuses_corrections, refuses_future }
     }
 }
 
@@ -63,8 +89,12 @@ impl<O: Operator + ?Sized> ClockedOperator<O> {
             context.node().op,
             Op::Window { .. } | Op::AggregateRunning { .. } | Op::Remember(_) | Op::Sequence(_) | Op::Join(_)
         );
-        let refuses_corrections = accumulates && reads_corrections(context.plan(), context.node);
-        ClockedOperator { operator, clock: StreamClock::new(&context.for_clock()).map(Box::new), refuses_corrections }
+        ClockedOperator {
+            operator,
+            clock: StreamClock::new(&context.for_clock()).map(Box::new),
+            refuses_corrections: accumulates && reads_corrections(context.plan(), context.node),
+            refuses_future: context.plan().refuses_future(context.node),
+        }
     }
 
     /// `ports` can end with the rows of side inputs.
@@ -81,6 +111,9 @@ impl<O: Operator + ?Sized> ClockedOperator<O> {
         for (index, port) in ports[..inputs].iter_mut().enumerate() {
             if let Some(history) = history {
                 *port = port.take().and_then(|rows| history.prepare_input(&context.node().op, rows));
+            }
+            if self.refuses_future && index < context.node().record_inputs().len() {
+                *port = port.take().and_then(|rows| without_future(index, rows, chunk, context));
             }
             if self.refuses_corrections {
                 *port = port.take().and_then(|rows| without_corrections(index, rows, context));
@@ -107,11 +140,16 @@ impl<O: Operator + ?Sized> ClockedOperator<O> {
 
     pub fn restore(&mut self, from: &SnapshotReader<'_>, context: &OperatorContext) -> Result<(), SnapshotError> {
         let mut from = *from;
+        let is_alarm = matches!(context.node().op, Op::Alarm(_));
         match (&mut self.clock, from.take_front()?) {
             (Some(clock), Some(saved)) => {
                 self.operator.restore(&from.with_clock(&clock.restore(saved, context.plan())), context)
             }
             (None, None) => self.operator.restore(&from, context),
+            (Some(_), None) if is_alarm => with_single_watermark(&from, |from| self.operator.restore(from, context)),
+            (None, Some(saved)) if is_alarm => {
+                with_key_clocks(&from, &saved, context, |from| self.operator.restore(from, context))
+            }
             (Some(_), None) | (None, Some(_)) => Err(SnapshotError::Damaged),
         }
     }

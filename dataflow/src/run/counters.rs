@@ -56,6 +56,8 @@ pub struct Counters {
     pub clock_jumps: ClockJumps,
     pub lagging_keys: LaggingKeys,
     pub late: AtomicU64,
+    /// Records from the future that the intake has accepted, once for each operator that has refused them.
+    pub future: AtomicU64,
     /// Windows, sessions and incomplete count windows that were open when the run was stopped.
     pub discarded: AtomicU64,
     /// Sequence runs that were dropped because their key exceeded `max_runs`.
@@ -64,6 +66,8 @@ pub struct Counters {
     pub overlapping_matches: AtomicU64,
     /// Runs of sequences whose absence lasts beyond the last event of the input.
     pub undecided: AtomicU64,
+    /// The keys with their own clocks that the end of a file has raised as silent, and the time of the file then.
+    pub final_silences: Mutex<Option<(u64, i64)>>,
     /// Indexed by stream.
     pub streams: Vec<StreamCounts>,
     /// By sequence, how its runs have ended. Complete only after the last chunk.

@@ -118,7 +118,7 @@ pub fn input_routing(node: &Node, inputs: &[Spread], layout: PeerLayout) -> Inpu
 
 /// Returns the exchange key of a node's input. Equal keys from all inputs go to the same peer.
 pub fn key(plan: &Plan, node: NodeId, port: usize) -> Vec<Expr> {
-    if let Some((_, operator)) = plan.key_clock(node) {
+    if let Some((_, operator)) = plan.declared_key_clock(node) {
         return vec![operator.key[port].clone()];
     }
     match plan.nodes[node as usize].op.properties().distribution {

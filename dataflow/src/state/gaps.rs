@@ -160,6 +160,10 @@ impl RecordedGaps {
         }
     }
 
+    pub fn without_open(&self) -> RecordedGaps {
+        RecordedGaps { closed: self.closed.clone(), open: None }
+    }
+
     pub fn with(&self, other: Option<Gap>) -> Gaps {
         self.closed.with(self.open.map(|start| Gap { start, end: FOREVER }).into_iter().chain(other))
     }

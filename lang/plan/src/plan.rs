@@ -46,7 +46,7 @@ pub use expr::{Body, Builtin, Capture, Expr, Function, Stmt};
 pub use expr_operator::{BinOp, UnOp};
 pub use held::{HELD_PREFIX, held_operands};
 pub use join_key::{EquivalenceClass, equivalence_classes, join_key};
-pub use key_clock::{KeyClock, KeyClockOperator};
+pub use key_clock::{IDLE_NS, KeyClock, KeyClockOperator};
 pub use operator::{
     Distribution, EventName, Op, OperatorKind, OperatorProperties, PartitionKey, ResultOrder, StateKind,
     TimeDependence, TopicPart,
@@ -148,12 +148,13 @@ impl Plan {
 
     /// Returns whether a source has `follow: true`. Only checkpoints store how far it has read.
     pub fn follows_files(&self) -> bool {
-        self.subscriptions.iter().any(|subscription| {
-            let connector_params =
-                self.connectors.get(subscription.connector as usize).map_or(&[][..], |of| &of.params);
-            let follow = subscription.params.iter().chain(connector_params).find(|(name, _)| &**name == "follow");
-            follow.is_some_and(|(_, value)| crate::value::text::to_text(value) == "true")
-        })
+        self.subscriptions.iter().any(|subscription| self.is_followed(subscription))
+    }
+
+    fn is_followed(&self, subscription: &Subscription) -> bool {
+        let connector_params = self.connectors.get(subscription.connector as usize).map_or(&[][..], |of| &of.params);
+        let follow = subscription.params.iter().chain(connector_params).find(|(name, _)| &**name == "follow");
+        follow.is_some_and(|(_, value)| crate::value::text::to_text(value) == "true")
     }
 
     /// Returns the name of an input format whose messages depend on earlier ones, if the program has one.

@@ -25,6 +25,7 @@ impl RecordedSources {
         let counterparts: Vec<_> =
             (0..plan.subscriptions.len()).map(|index| counterparts(plan, index, &recorded)).collect();
         let mut plan = plan.clone();
+        plan.add_default_clocks();
         for (subscription, found) in plan.subscriptions.iter_mut().zip(&counterparts) {
             if let ([first, ..], true) = (&found[..], has_variable(subscription)) {
                 subscription.topic = recorded_pattern(subscription, first).or(subscription.topic.take());

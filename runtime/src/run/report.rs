@@ -11,6 +11,8 @@ use parking_lot::{Mutex, MutexGuard};
 use rarog_dataflow::decode::DeadRecord;
 use rarog_dataflow::run::{CompletedChunk, RunEnvironment};
 use rarog_plan::plan::{Node, Op, Plan};
+use rarog_plan::value::Value;
+use rarog_plan::value::text::to_text;
 use std::fmt::Write;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -129,7 +131,7 @@ impl RunReport {
         let label = self.label.as_ref().map(|label| format!("{label}: ")).unwrap_or_default();
         let results = self.results();
         let dead = self.dead.counts();
-        let total_in = count(&env.counters.records) + self.refused();
+        let total_in = count(&env.counters.records) + self.refused().saturating_sub(count(&env.counters.future));
         let mut text = format!(
             "{label}in {total_in}, out {}, late {}, dead {}, {:.2} s, {} events/s\n",
             results.written().values().sum::<u64>(),
@@ -178,6 +180,12 @@ impl RunReport {
             line(format!(
                 "absences, unmatched records and empty windows dropped in a gap: {}",
                 count(&env.counters.voided)
+            ));
+        }
+        if let Some((keys, end)) = *env.counters.final_silences.lock() {
+            line(format!(
+                "keys that are silent at the end of the input, whose time is {}: {keys}",
+                to_text(&Value::Time(end))
             ));
         }
         if count(&env.counters.unscored) > 0 {

@@ -93,8 +93,7 @@ impl MessageTimer {
             for (pos, &time) in rows.iter().flat_map(|rows| rows.pos.iter().zip(rows.time.iter())) {
                 let is_future = time > wall.saturating_add(max_ahead_ns());
                 let is_untimed = decoded.chunk.untimed.contains((pos >> phase::BITS) as u32);
-                let is_timeless = self.are_rows[input] && (is_future || is_untimed || self.are_by_arrival[input]);
-                let time = time.min(wall.saturating_add(max_ahead_ns()));
+                let is_timeless = is_future || self.are_rows[input] && (is_untimed || self.are_by_arrival[input]);
                 record_times[(pos >> phase::BITS) as usize] = (!is_timeless).then_some(time);
             }
         }

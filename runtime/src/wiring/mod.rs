@@ -190,6 +190,7 @@ pub fn wire(client: &ClientIdentity, secrets: &Secrets, plan: &Plan) -> Result<W
         }
     }
     let mut named = plan.clone();
+    named.add_default_clocks();
     named.table_sources = sources
         .iter()
         .flat_map(|end| &end.routes)

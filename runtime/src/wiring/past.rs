@@ -36,7 +36,10 @@ pub fn wire_past(
         }
     }
     let mut wiring = wire(client, secrets, &reading)?;
-    Arc::make_mut(&mut wiring.plan).nodes.clone_from(&plan.nodes);
+    let wired = Arc::make_mut(&mut wiring.plan);
+    wired.nodes.clone_from(&plan.nodes);
+    // A period of the past is no live run.
+    wired.key_clocks.clone_from(&plan.key_clocks);
     for end in &mut wiring.sources {
         wiring.warnings.extend(restrict(end, plan, period)?);
     }

@@ -79,7 +79,7 @@ impl InputRelations {
             };
             let need = match &node.op {
                 Op::Lookup(_) if upstream[node.inputs[1] as usize].is_empty() => OrderNeed::Nothing,
-                _ if plan.key_clock(id).is_some() => OrderNeed::Arrival,
+                _ if plan.declared_key_clock(id).is_some() => OrderNeed::Arrival,
                 op if input.suffices_for(op) => OrderNeed::Nothing,
                 op if need_of(op) == OrderNeed::Ties && reads_fired_results(plan, node) => OrderNeed::Arrival,
                 op => need_of(op),
@@ -87,7 +87,7 @@ impl InputRelations {
             // With `out_of_order`, these get a reorder buffer.
             let would_sort =
                 matches!(node.op, Op::Remember(_) | Op::Alarm(_) | Op::Window { window: Window::WhileSame { .. }, .. })
-                    && plan.key_clock(id).is_none()
+                    && plan.declared_key_clock(id).is_none()
                     && !reads_fired_results(plan, node);
             orders.push(input.after(&node.op));
             if matches!(node.op, Op::Lookup(_)) && (node.op.waits_for_watermark() || reads_fired_results(plan, node)) {

@@ -5,7 +5,7 @@ use crate::case::features::Property;
 use crate::case::input::RecordKind;
 use crate::case::program::Environment;
 use crate::case::{Case, Connector};
-use crate::outcome::{compare, device_results, field, of_stages};
+use crate::outcome::{compare, device_results, field, of_stages, time_of};
 use crate::simulation::ORIGIN_MS;
 use crate::{clock_faults, history, reference, simulation};
 use rarog_lang::compile::{CompileOptions, compile};
@@ -135,9 +135,9 @@ fn without_revised<'l>(firings: impl Iterator<Item = &'l String>) -> Vec<&'l Str
     let mut current: Vec<&String> = Vec::new();
     for line in firings {
         if field(line, "_revision").is_some() {
-            let shares = |other: &str, name| field(other, name) == field(line, name);
-            let window = current.iter().rposition(|other| shares(other, "k") && shares(other, "timestamp"));
-            let session = || current.iter().rposition(|other| shares(other, "k"));
+            let has_key = |other: &str| field(other, "k") == field(line, "k");
+            let window = current.iter().rposition(|other| has_key(other) && time_of(other) == time_of(line));
+            let session = || current.iter().rposition(|other| has_key(other));
             if let Some(revised) = window.or_else(session) {
                 current.remove(revised);
             }

@@ -12,6 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 const PROGRAM: &str = r#"event R { k: int, id: int }
 stream In = R .from(broker, topic: "t0", time_unit: "ms") .watermark(per: k)
 stream Silent = In .partition_by(k) .alarm(silent: $SILENTms) .where(alarm == "raised") .emit(k, id)
+stream Default = R .partition_by(k) .alarm(silent: $SILENTms) .where(alarm == "raised") .emit(k, id)
 stream Absent = In as a -> not In .within($SILENTms) .partition_by(k) .emit(k: a.k, id: a.id)
 stream Counts = In .partition_by(k) .window($SIZEms) .aggregate(n: count()) .emit(k, n)
 stream Total = Counts .window($SIZEms) .aggregate(n: sum(n)) .emit(n)"#;
@@ -24,7 +25,7 @@ fn equivalence_of_devices_and_their_ground_truth() {
         let devices = Devices::generate(seed, count);
         let connector = [Connector::Mqtt, Connector::Kafka, Connector::JetStream][seed as usize % 3];
         let results = run(&devices, connector, seed);
-        let mut errors = judge_silences(&devices, &results);
+        let mut errors = ["Silent", "Default"].map(|stream| judge_silences(&devices, &results, stream)).concat();
         errors.extend(judge_records(&devices, &results));
         if devices.faults.is_empty() && devices.outage.is_none_or(|outage| outage.kind != OutageKind::Broker) {
             errors.extend(judge_right_clocks(&devices, &results));
@@ -87,13 +88,13 @@ fn in_context(devices: &Devices) -> impl Iterator<Item = (&Measurement, Vec<&Mea
 }
 
 /// No healthy device is raised, and no dead one is missed.
-fn judge_silences(devices: &Devices, results: &[String]) -> Vec<String> {
-    let raised = ids(of_stream(results, "Silent"));
+fn judge_silences(devices: &Devices, results: &[String], stream: &str) -> Vec<String> {
+    let raised = ids(of_stream(results, stream));
     let mut errors = Vec::new();
     for (record, _, next) in in_context(devices) {
         let Some(next) = next else {
             if !raised.contains(&record.id) {
-                errors.push(format!("a death is missed after {record:?}"));
+                errors.push(format!("{stream} misses a death after {record:?}"));
             }
             continue;
         };
@@ -114,7 +115,7 @@ fn judge_silences(devices: &Devices, results: &[String]) -> Vec<String> {
             None => {}
         }
         if raised.contains(&record.id) && unheard <= devices.silent / 2 && !is_stepping_in_backlog {
-            errors.push(format!("a healthy device is raised between {record:?} and {next:?}"));
+            errors.push(format!("{stream} raises a healthy device between {record:?} and {next:?}"));
         }
     }
     errors
@@ -161,7 +162,7 @@ fn judge_right_clocks(devices: &Devices, results: &[String]) -> Vec<String> {
         silences.extend((pause > devices.silent).then_some(record.id));
     }
     let mut errors: Vec<String> = results.iter().filter(|line| line.starts_with("dead letter")).cloned().collect();
-    for stream in ["Silent", "Absent"] {
+    for stream in ["Silent", "Default", "Absent"] {
         let found = ids(of_stream(results, stream));
         let differing = silences.symmetric_difference(&found).map(|id| devices.records[*id]);
         errors.extend(differing.map(|record| format!("{stream} is wrong after {record:?}")));

@@ -466,8 +466,7 @@ fn fleet_total_of_events_waits_for_the_end_of_a_file() {
     assert_eq!(replay(&streams, &events), ["60 2", "420 1", "480 1"]);
 }
 
-/// The clock of `slow` lags by 6 min, and that of `fast` is a day ahead. That also teaches the total a tolerance of a minute. A
-/// restart falls between two reports of `slow`.
+/// The clock of `slow` lags by 6 min, and that of `fast` is a day ahead. A restart falls between two reports of `slow`.
 #[test]
 fn fleet_total_of_events_waits_for_a_lagging_key() {
     let streams =
@@ -487,7 +486,7 @@ fn fleet_total_of_events_waits_for_a_lagging_key() {
                     run.start();
                 }
             }
-            assert_eq!(run.results("n"), json!([1, 1, 1, 1, 1, 1, 13, 13]));
+            assert_eq!(run.results("n"), json!([1, 1, 1, 1, 1, 1, 13, 13, 13]));
         });
     }
 }

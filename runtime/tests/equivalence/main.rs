@@ -6,6 +6,7 @@ mod brokers;
 mod check;
 mod clock_faults;
 mod connection;
+mod default_clocks;
 mod devices;
 mod examples;
 mod gaps;

@@ -17,6 +17,10 @@ fn with(streams: &str, duration: &str) -> String {
     streams.replace("$D", duration).replace("$GAP", "")
 }
 
+fn with_single_watermark(alarm: &str) -> String {
+    alarm.replace(".partition_by", ".watermark(out_of_order: 0s) .partition_by")
+}
+
 /// Lets time pass in steps that are short enough for each to count as listening.
 fn wait_until(run: &mut Scenario, from: i64, to: i64) {
     for second in from..=to {
@@ -26,8 +30,11 @@ fn wait_until(run: &mut Scenario, from: i64, to: i64) {
 
 #[test]
 fn first_sender_to_return_makes_no_other_late_or_silent() {
-    let streams = with(SILENT, "8s") + "\nstream W = Reading .window(10s) .aggregate(n: count()) .emit(n)";
-    for connector in BROKERS {
+    let window = "\nstream W = Reading .window(10s) .aggregate(n: count()) .emit(n)";
+    // The clock of a key stands still in an outage.
+    let alarms = [(SILENT.into(), "9 dead raised"), (with_single_watermark(SILENT), "69 dead raised")];
+    for (connector, (alarm, raise)) in BROKERS.into_iter().flat_map(|broker| alarms.clone().map(|of| (broker, of))) {
+        let streams = with(&alarm, "8s") + window;
         Scenario::check_timed(connector, &streams, 1, |run| {
             run.start();
             run.skip_to(1);
@@ -57,9 +64,10 @@ fn first_sender_to_return_makes_no_other_late_or_silent() {
                     run.publish(0, reading(second, key, 0));
                 }
             }
-            let mut lines = summary(&run.lines());
-            lines.sort();
-            assert_eq!(lines, ["10 6", "20 4", "30 4", "40 4", "50 4", "60 6", "69 dead raised", "70 6"]);
+            let (raises, counts): (Vec<_>, Vec<_>) =
+                summary(&run.lines()).into_iter().partition(|of| of.contains("raised"));
+            assert_eq!(raises, [raise]);
+            assert_eq!(counts, ["10 6", "20 4", "30 4", "40 4", "50 4", "60 6", "70 6"]);
         });
     }
 }
@@ -142,8 +150,11 @@ fn crash_after_a_quiet_day_keeps_its_deadlines() {
 
 #[test]
 fn dead_device_is_raised_despite_weekly_restarts() {
-    for gap in ["", r#", on_disconnect: "gap""#] {
-        let streams = with(SILENT, "30d").replace("\"t0\"", &format!("\"t0\"{gap}"));
+    // The first restart begins the count again, and four more pause it. The clock of a key stands still in all five.
+    let alarms = [(SILENT.into(), 37 * DAY), (with_single_watermark(SILENT), 37 * DAY + 5 * 60)];
+    let gaps = ["", r#", on_disconnect: "gap""#];
+    for (gap, (alarm, deadline)) in gaps.into_iter().flat_map(|gap| alarms.clone().map(|of| (gap, of))) {
+        let streams = with(&alarm, "30d").replace("\"t0\"", &format!("\"t0\"{gap}"));
         Scenario::check_timed(Connector::Mqtt, &streams, 1, |run| {
             run.start();
             run.publish_best_effort(0, reading(0, "dead", 0));
@@ -154,8 +165,7 @@ fn dead_device_is_raised_despite_weekly_restarts() {
                 run.skip_to(week * 7 * DAY + 60);
                 run.start();
             }
-            // The first restart begins the count again, and four more pause it.
-            assert_eq!(summary(&run.lines()), [format!("{} dead raised", 37 * DAY + 5 * 60)]);
+            assert_eq!(summary(&run.lines()), [format!("{deadline} dead raised")]);
         });
     }
 }

@@ -83,6 +83,14 @@ impl Scenario {
         self.take(Step::Shutdown(Shutdown::Stop));
     }
 
+    /// Restarts with other streams. Their operators must have the same places in the plan.
+    pub fn edit(&mut self, streams: &str) {
+        self.stop();
+        let connector = declaration(self.simulation.case.connectors[0]);
+        self.simulation.plan = plan_of(&format!("connector broker = {connector}\n{streams}"));
+        self.start();
+    }
+
     pub fn crash(&mut self) {
         self.take(Step::Shutdown(Shutdown::Crash));
     }

@@ -148,7 +148,7 @@ impl Rows {
         if order.is_sorted_by_key(|&row| key(row)) {
             return self;
         }
-        order.sort_by_key(|&row| key(row));
+        order.sort_by_cached_key(|&row| key(row));
         self.take(&order)
     }
 }

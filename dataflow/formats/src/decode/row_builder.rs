@@ -475,8 +475,11 @@ impl<'t> RowBuilder<'t> {
     /// event late.
     #[cold]
     fn clock_of_future(&self, record: ScannedRecord<'_>) -> i64 {
-        let is_version = self.table(record).is_some_and(|table| table.is_time_only_a_version);
-        if is_version { self.latest - max_ahead_ns() } else { self.latest }
+        match self.table(record) {
+            Some(table) if table.is_time_only_a_version => self.latest - max_ahead_ns(),
+            Some(table) if table.hides_future => i64::MIN,
+            _ => self.latest,
+        }
     }
 
     /// Advances the clock and stores the span of an accepted record.

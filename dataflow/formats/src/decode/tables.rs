@@ -91,6 +91,8 @@ pub(super) struct InputTable {
     pub needs_time: bool,
     /// Whether streams use per-key clocks for this input.
     pub has_own_clocks: bool,
+    /// Whether its records from the future leave the clock of their source alone, because others rely on that.
+    pub hides_future: bool,
     /// Whether its records are commands, which advance no clock.
     pub commands_only: bool,
     pub repeated_hour: Option<RepeatedHour>,
@@ -432,7 +434,9 @@ fn input_table(plan: &Plan, id: InputId, input: &Input, read: bool, keys: &mut K
         is_time_only_a_version: plan.is_time_only_a_version(id),
         needs_time: plan.needs_event_time(id),
         commands_only: plan.inputs[id as usize].commands_only,
-        has_own_clocks: plan.key_clocks.iter().any(|clock| clock.columns.iter().any(|(input, _)| *input == id)),
+        has_own_clocks: plan.has_own_clocks(id),
+        hides_future: plan.has_own_clocks(id)
+            && (0..plan.nodes.len() as u32).any(|node| plan.has_plain_watermark(node)),
         repeated_hour: plan.subscriptions.iter().filter(|of| of.event == input.event).find_map(|of| of.repeated_hour),
         second_occurrences: time_reader(plan, id).with_occurrence(Occurrence::Second),
         source: input.subscriptions.first().map_or(0, |source| *source as usize),

@@ -63,8 +63,12 @@ impl FileTime {
         *time
     }
 
+    pub fn now(&self) -> i64 {
+        self.panel.as_ref().map_or(self.highest, |panel| panel.time)
+    }
+
     /// Returns the time that a key has at the end.
     pub fn end_of(&self, clock: &KeyClock) -> i64 {
-        clock.at_wall_clock(self.panel.as_ref().map_or(self.highest, |panel| panel.time))
+        clock.at_wall_clock(self.now())
     }
 }

@@ -341,39 +341,54 @@ impl KeyClock {
                 self.heard = stamp;
             }
             self.arrived = now;
-        } else {
-            let listened = listening.position(source);
-            let latest = listening.position_at(source, now);
-            // A queued record is assumed to have come as its timestamp suggests.
-            let sent = match (delivery, self.evidence) {
-                (Delivery::Live | Delivery::Untimed, _) => latest,
-                (_, Evidence::Lead(_)) => self.since.saturating_add(step).clamp(listened, latest),
-                (Delivery::Queued, _) if listened == NEVER => latest,
-                (Delivery::History, _) => latest.saturating_sub(now.saturating_sub(stamp).max(0)),
-                _ => latest.saturating_sub(now.saturating_sub(stamp)).clamp(listened, latest),
+        } else if delivery == Delivery::Live || delivery == Delivery::Untimed {
+            let lead = stamp.saturating_sub(now);
+            self.evidence = match self.evidence {
+                _ if delivery == Delivery::Untimed => Evidence::Untimed,
+                Evidence::Lead(known) => Evidence::Lead(known.max(lead)),
+                _ => Evidence::Lead(lead),
             };
-            self.evidence = match (delivery, self.evidence) {
-                (Delivery::Untimed, _) => Evidence::Untimed,
-                (Delivery::Live, Evidence::Lead(lead)) => Evidence::Lead(lead.max(stamp.saturating_sub(now))),
-                (Delivery::Live, _) => Evidence::Lead(stamp.saturating_sub(now)),
-                (_, Evidence::Lead(_)) => self.evidence,
-                _ => Evidence::None,
-            };
-            let is_known = self.evidence != Evidence::None;
-            self.heard = self.heard.max(if is_known && step > 0 { sent } else { latest });
-            self.earliest = match delivery {
-                _ if is_known => sent,
-                Delivery::History => NEVER,
-                _ => listened,
-            };
+            self.earliest = listening.position_at(source, now);
+            self.heard = self.heard.max(self.earliest);
             if step > 0 {
-                self.time = stamp;
-                self.since = sent;
-                self.arrived = now.saturating_sub(latest.saturating_sub(sent));
-                self.dated = stamp;
+                self.set_time(stamp, self.earliest, now);
             }
+        } else {
+            self.believe_queued(record, listening);
         }
         (step > YEAR && from != NEVER).then_some(ClockJump::Step { from, to: stamp })
+    }
+
+    #[inline]
+    fn set_time(&mut self, time: i64, since: i64, arrived: i64) {
+        self.time = time;
+        self.dated = time;
+        self.since = since;
+        self.arrived = arrived;
+    }
+
+    /// A record that has waited is assumed to have come as its timestamp suggests.
+    fn believe_queued(&mut self, KeyRecord { stamp, source, delivery, now }: KeyRecord, listening: &Listening) {
+        let step = stamp.saturating_sub(self.time);
+        let listened = listening.position(source);
+        let latest = listening.position_at(source, now);
+        let is_known = matches!(self.evidence, Evidence::Lead(_));
+        let sent = match delivery {
+            _ if is_known => self.since.saturating_add(step).clamp(listened, latest),
+            Delivery::History => latest.saturating_sub(now.saturating_sub(stamp).max(0)),
+            _ if listened == NEVER => latest,
+            _ => latest.saturating_sub(now.saturating_sub(stamp)).clamp(listened, latest),
+        };
+        if is_known {
+            self.earliest = sent;
+        } else {
+            self.evidence = Evidence::None;
+            self.earliest = if delivery == Delivery::History { NEVER } else { listened };
+        }
+        self.heard = self.heard.max(if is_known && step > 0 { sent } else { latest });
+        if step > 0 {
+            self.set_time(stamp, sent, now.saturating_sub(latest.saturating_sub(sent)));
+        }
     }
 
     #[cold]
@@ -432,6 +447,11 @@ impl KeyClock {
     /// Returns whether it is known to differ from the wall clock.
     pub fn is_wrong(&self) -> bool {
         matches!(self.evidence, Evidence::Lead(lead) if lead.abs_diff(0) > MINUTE.unsigned_abs())
+    }
+
+    /// Returns whether it is known to be behind the wall clock.
+    pub fn lags(&self) -> bool {
+        matches!(self.evidence, Evidence::Lead(lead) if lead < -MINUTE)
     }
 
     /// Returns whether its last record was far behind its time.

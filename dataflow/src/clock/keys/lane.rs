@@ -3,11 +3,12 @@
 //! The key's watermark waits for a source until that has been silent about the key for `idle`, and while it may have a backlog.
 
 use super::key_clock::{ClockJump, ClockRules, Delivery, KeyClock, KeyRecord, Verdict};
-use super::listening::{Listening, SourceState};
+use super::listening::{Listening, SourceState, has_backlog};
 use super::side_inputs::KeyColumn;
+use crate::batch::Chunk;
 use crate::state::heap_size::{heap_size, without_heap};
 use crate::state::time::{FOREVER, NEVER};
-use rarog_plan::plan::Op;
+use rarog_plan::plan::{Node, Op, Plan};
 use serde::{Deserialize, Serialize};
 
 /// A key has something to do once a source has listened up to a position.
@@ -66,6 +67,8 @@ pub struct LaneRules {
     pub rules: ClockRules,
     /// Whether an alarm on this clock reads commands, which can precede the first record of their key.
     pub has_commands: bool,
+    /// The sources of those commands. No clock runs while they have a backlog.
+    command_sources: Vec<u32>,
     /// Whether a sequence or join is on this clock. They conclude nothing while any source is down.
     pub awaits_all: bool,
     now: LaneState,
@@ -84,24 +87,40 @@ struct LaneState {
 
 impl LaneRules {
     pub fn new(columns: Vec<KeyColumn>, sources: Vec<u32>, rules: ClockRules) -> LaneRules {
-        LaneRules { columns, sources, rules, has_commands: false, awaits_all: false, now: LaneState::default() }
+        let now = LaneState::default();
+        LaneRules { columns, sources, rules, has_commands: false, command_sources: Vec::new(), awaits_all: false, now }
     }
 
     /// Adds what an operator on this clock needs.
-    pub fn add_operator(&mut self, op: &Op) {
-        self.has_commands |= matches!(op, Op::Alarm(alarm) if alarm.commands.is_some());
-        self.awaits_all |= matches!(op, Op::Sequence(_) | Op::Join(_));
+    pub fn add_operator(&mut self, plan: &Plan, node: &Node) {
+        if let (Op::Alarm(_), [_, commands]) = (&node.op, &node.inputs[..]) {
+            self.has_commands = true;
+            for id in plan.upstream(*commands).into_iter().chain([*commands]) {
+                if let Op::Input(input) = plan.nodes[id as usize].op {
+                    let sources = plan.inputs[input as usize].subscriptions.iter();
+                    self.command_sources.extend(sources.filter(|source| !self.sources.contains(source)));
+                }
+            }
+        }
+        self.awaits_all |= matches!(node.op, Op::Sequence(_) | Op::Join(_));
     }
 
     /// Returns whether anything has changed.
-    pub fn advance(&mut self, listening: &Listening, reads_history: bool, is_held: impl Fn(u32) -> bool) -> bool {
+    pub fn advance(
+        &mut self,
+        chunk: &Chunk,
+        listening: &Listening,
+        reads_history: bool,
+        is_held: impl Fn(u32) -> bool,
+    ) -> bool {
+        let commands = self.command_sources.iter().filter(|source| !listening.is_file && has_backlog(chunk, **source));
         let is_behind = |source: &u32| match listening.state(*source) {
             SourceState::Behind => true,
             SourceState::Down => self.awaits_all,
             SourceState::Listening | SourceState::Ended => false,
         };
         let now = LaneState {
-            behind: self.sources.iter().copied().filter(is_behind).collect(),
+            behind: self.sources.iter().copied().filter(is_behind).chain(commands.copied()).collect(),
             held: self.sources.iter().copied().filter(|source| is_held(*source)).collect(),
             is_merged: listening.is_file || reads_history,
         };
@@ -175,10 +194,13 @@ impl LaneRules {
         })
     }
 
-    #[inline]
+    #[inline(always)]
     fn limit(&self, lane: &Lane, listening: &Listening) -> i64 {
         if self.is_held(lane.clock.source) {
             return NEVER;
+        }
+        if lane.at_sources.is_empty() {
+            return FOREVER;
         }
         self.holders(lane, listening).map(|(of, _)| of.time).min().unwrap_or(FOREVER)
     }

@@ -35,7 +35,7 @@ struct SourceListening {
     heard: i64,
     /// The length of its outages.
     paused: i64,
-    /// The wall-clock time at which it has last resumed.
+    /// The wall-clock time at which it has last resumed. Until it has listened, that of its first chunk.
     resumed: i64,
     #[serde(skip)]
     state: SourceState,
@@ -68,6 +68,13 @@ pub struct Listening {
 
 without_heap!(SourceListening, PastOutage);
 heap_size!(Listening { sources, outages });
+
+/// Returns whether messages may be waiting at a source that can be reached.
+pub fn has_backlog(chunk: &Chunk, source: u32) -> bool {
+    let is_down = chunk.outages_of(|of| of == source).any(|outage| outage.end == FOREVER);
+    let is_behind = chunk.now.is_some_and(|now| now.saturating_sub(chunk.listened(source).until) > MAX_LAG);
+    chunk.listening.is_some() && is_behind && !is_down
+}
 
 impl Listening {
     pub fn new(sources: usize) -> Listening {
@@ -111,7 +118,7 @@ impl Listening {
         for &source in sources.iter().filter(|source| !has_ended(source)) {
             has_changed |= self.follow(source, chunk.listened(source), chunk, now);
             let SourceListening { heard, resumed, .. } = self.sources[source as usize];
-            let own = Listened { since: resumed, until: heard, is_file: false };
+            let own = Listened { since: resumed.min(heard), until: heard, is_file: false };
             others = Some(others.map_or(own, |others| others.intersection(own)));
         }
         for &source in sources.iter().filter(has_ended) {
@@ -136,6 +143,9 @@ impl Listening {
         }
         self.listen(source, listened, lost);
         let own = &mut self.sources[source as usize];
+        if own.heard == NEVER && own.resumed == NEVER {
+            own.resumed = now;
+        }
         let state = if is_open || own.heard > now {
             SourceState::Down
         } else if now.saturating_sub(own.heard) > MAX_LAG {
@@ -149,10 +159,10 @@ impl Listening {
     fn listen(&mut self, source: u32, Listened { since, until, .. }: Listened, lost: Option<(i64, i64, Loss)>) {
         let position = self.position(source);
         let own = &mut self.sources[source as usize];
-        if since > own.resumed {
-            own.resumed = since;
-            if own.heard != NEVER {
-                own.paused += since.saturating_sub(own.heard).max(0);
+        if since > own.resumed.min(own.heard) {
+            let stopped = own.heard.max(std::mem::replace(&mut own.resumed, since));
+            if stopped != NEVER {
+                own.paused += since.saturating_sub(stopped).max(0);
             }
             let (start, end, loss) = lost.unwrap_or((since, since, Loss::None));
             if self.outages.len() == MAX_OUTAGES {
@@ -199,5 +209,24 @@ impl Listening {
     /// Returns the outages after the first `count`.
     pub fn outages_after(&self, count: u32) -> impl Iterator<Item = &PastOutage> {
         self.outages.iter().skip(self.outages.len().saturating_sub(self.outage_count.saturating_sub(count) as usize))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::batch::outage::Outage;
+    use std::sync::Arc;
+
+    #[test]
+    fn outage_before_the_first_listening_does_not_count() {
+        let unproven = Chunk { listening: Some(Arc::new(vec![Listened::default()])), ..Chunk::default() };
+        let mut listening = Listening::new(1);
+        listening.advance(&Chunk { now: Some(100), ..unproven.clone() }, &[0], ClockMode::live(1));
+        let first_record = listening.position_at(0, 100);
+        let outage = Outage { source: 0, start: 100, end: 200, senders_back: Some(300), loss: Loss::None };
+        let chunk = Chunk { now: Some(200), outages: Some(Arc::new(vec![outage])), ..unproven };
+        listening.advance(&chunk, &[0], ClockMode::live(1));
+        assert_eq!(listening.position(0), first_record);
     }
 }

@@ -20,7 +20,7 @@ pub use key_clock::{ClockJump, Delivery, KeyClock, KeyRecord, Verdict};
 pub use lane::{Lane, Wakeup};
 pub use listening::{Listening, PastOutage};
 
-use super::producers::{emits_without_input, upstream};
+use super::producers::emits_without_input;
 use super::{ClockContext, ClockMode};
 use crate::batch::Chunk;
 use crate::state::heap_size::heap_size;
@@ -29,7 +29,7 @@ use front::{Front, HOUR, SlowestKey};
 use key_clock::{ClockRules, MINUTE};
 use lane::LaneRules;
 use listening::SourceState;
-use rarog_plan::plan::NodeId;
+use rarog_plan::plan::{InputId, NodeId};
 use serde::{Deserialize, Serialize};
 use side_inputs::{KeyColumn, key_columns};
 
@@ -75,7 +75,7 @@ pub struct KeyClocks {
     pub listening: Listening,
     /// The delay of a key's watermark.
     pub delay: i64,
-    /// Whether its rows can be the results of time.
+    /// Whether its rows can have waited for time, or be its results.
     pub has_producers: bool,
     /// See [`Plan::backlog_delay`](rarog_plan::plan::Plan::backlog_delay).
     backlog_delay: Option<i64>,
@@ -90,26 +90,27 @@ heap_size!(KeyClocks { listening });
 fn lanes_of(context: &ClockContext<'_>) -> Vec<LaneRules> {
     let plan = context.plan;
     let mut lanes: Vec<LaneRules> = Vec::new();
-    for node in std::iter::once(context.node).chain(upstream(plan, context.node)) {
-        let Some((number, operator)) = plan.key_clock(node) else { continue };
+    for node in std::iter::once(context.node).chain(plan.upstream(context.node)) {
+        let clock = if node == context.node { plan.key_clock(node) } else { plan.declared_key_clock(node) };
+        let Some((number, operator)) = clock else { continue };
         let columns: Vec<KeyColumn> = key_columns(plan, number).collect();
         let rules = ClockRules { idle: operator.idle, far: MINUTE.saturating_add(operator.out_of_order) };
-        let op = &plan.nodes[node as usize].op;
+        let node = &plan.nodes[node as usize];
         if let Some(known) = lanes.iter_mut().find(|known| known.columns == columns && known.rules.idle == rules.idle) {
             // A reader must doubt the same records as its producer.
             known.rules.far = known.rules.far.min(rules.far);
-            known.add_operator(op);
+            known.add_operator(plan, node);
         } else if lanes.first().is_none_or(|own| columns.iter().all(|column| own.columns.contains(column))) {
-            let sources = sources_of(&columns, context);
-            lanes.push_mut(LaneRules::new(columns, sources, rules)).add_operator(op);
+            let sources = sources_of(&plan.clock_inputs(&plan.key_clocks[number]), context);
+            lanes.push_mut(LaneRules::new(columns, sources, rules)).add_operator(plan, node);
         }
     }
     lanes
 }
 
-fn sources_of(columns: &[KeyColumn], context: &ClockContext<'_>) -> Vec<u32> {
+fn sources_of(inputs: &[InputId], context: &ClockContext<'_>) -> Vec<u32> {
     let count = context.mode.sources.max(1);
-    let named: Vec<Vec<u32>> = columns.iter().map(|of| context.plan.sources_of(Some(of.input), count)).collect();
+    let named: Vec<Vec<u32>> = inputs.iter().map(|input| context.plan.sources_of(Some(*input), count)).collect();
     let reads_all = context.mode.is_replay() || named.iter().any(Vec::is_empty);
     (0..count as u32).filter(|source| reads_all || named.iter().any(|named| named.contains(source))).collect()
 }
@@ -117,12 +118,13 @@ fn sources_of(columns: &[KeyColumn], context: &ClockContext<'_>) -> Vec<u32> {
 impl KeyClocks {
     pub fn new(out_of_order: i64, context: &ClockContext<'_>) -> KeyClocks {
         let plan = context.plan;
-        let emits = |node: NodeId| emits_without_input(plan, &plan.nodes[node as usize]);
+        let waits = |node: NodeId| plan.nodes[node as usize].op.waits_for_watermark();
+        let expires = |node: NodeId| emits_without_input(plan, &plan.nodes[node as usize]);
         KeyClocks {
             lanes: lanes_of(context),
             listening: Listening::new(context.mode.sources),
             delay: out_of_order.saturating_add(context.producers.lag),
-            has_producers: upstream(plan, context.node).into_iter().any(emits),
+            has_producers: plan.upstream(context.node).into_iter().any(|node| waits(node) || expires(node)),
             backlog_delay: plan.backlog_delay(context.node),
             mode: context.mode,
             front_interval: NEVER,
@@ -138,7 +140,7 @@ impl KeyClocks {
         let mut has_changed = self.listening.advance(chunk, &self.lanes[0].sources, self.mode);
         for lane in &mut self.lanes {
             let is_held = |source| chunk.awaits_backlog(self.backlog_delay, |of| of == source);
-            has_changed |= lane.advance(&self.listening, reads_history, is_held);
+            has_changed |= lane.advance(chunk, &self.listening, reads_history, is_held);
         }
         has_changed
     }
@@ -178,8 +180,8 @@ impl KeyClocks {
 
     /// Returns the time up to which a key's results fire, without the delay.
     fn reached_time(&self, key: &KeyTime) -> i64 {
-        let reached = self.producers(key).map(|(rules, lane)| rules.reached(lane, &self.listening));
-        reached.fold(self.lanes[0].reached(&key.own, &self.listening), i64::min)
+        let own = self.lanes[0].reached(&key.own, &self.listening);
+        self.producers(key).map(|(rules, lane)| rules.reached(lane, &self.listening)).fold(own, i64::min)
     }
 
     /// Returns the watermark of a key by its clock.

@@ -8,10 +8,8 @@
 //!    └─► clocks ─ Front ─┘
 //! ```
 
-use crate::clock::producers::upstream;
 use crate::clock::{ClockMode, InputMode};
-use rarog_plan::plan::{Expr, InputId, NodeId, Op, Plan, TimeDependence};
-use std::collections::BTreeSet;
+use rarog_plan::plan::{Expr, InputId, NodeId, Op, Plan};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SideInput {
@@ -47,7 +45,7 @@ pub fn key_columns(plan: &Plan, clock: usize) -> impl Iterator<Item = KeyColumn>
 
 pub fn side_inputs(plan: &Plan, node: NodeId, mode: ClockMode) -> Vec<SideInput> {
     let Some((clock, _)) = plan.key_clock(node) else {
-        return awaited_operators(plan, node).into_iter().map(SideInput::Front).collect();
+        return plan.awaited_operators(node).into_iter().map(SideInput::Front).collect();
     };
     let may_be_file = |of: KeyColumn| {
         let event = &plan.inputs[of.input as usize].event;
@@ -62,43 +60,12 @@ pub fn side_inputs(plan: &Plan, node: NodeId, mode: ClockMode) -> Vec<SideInput>
     inputs
 }
 
-/// Returns the operators with per-key clocks that one with a single watermark waits for.
-pub fn awaited_operators(plan: &Plan, node: NodeId) -> Vec<NodeId> {
-    let time = plan.nodes[node as usize].op.properties().time;
-    if plan.key_clocks.is_empty() || !matches!(time, TimeDependence::Fires | TimeDependence::Expires) {
-        return Vec::new();
-    }
-    let mut open = vec![node];
-    let mut seen = BTreeSet::new();
-    let mut streams = BTreeSet::new();
-    let mut awaited = Vec::new();
-    while let Some(id) = open.pop() {
-        let of = &plan.nodes[id as usize];
-        if !seen.insert(id) || matches!(of.op, Op::Table(_) | Op::Input(_)) {
-            continue;
-        }
-        if plan.key_clock(id).is_some() {
-            awaited.push(id);
-        } else {
-            streams.insert(of.stream);
-            open.extend(of.record_inputs());
-        }
-    }
-    let follows_events = |id: &NodeId| {
-        let of = &plan.nodes[*id as usize];
-        matches!(of.op, Op::Clocks(_)) && streams.contains(&of.stream)
-    };
-    let clocked = plan.key_clocks.iter().flat_map(|clock| &clock.operators).map(|operator| operator.node);
-    awaited.extend(clocked.filter(follows_events));
-    awaited
-}
-
 /// Returns whether the results of a node can include corrections that no `.allowed_lateness` has announced.
 pub fn reads_corrections(plan: &Plan, node: NodeId) -> bool {
     if plan.key_clocks.is_empty() {
         return false;
     }
-    let upstream = upstream(plan, node);
+    let upstream = plan.upstream(node);
     let op = |id: &NodeId| &plan.nodes[*id as usize].op;
     let is_window = |op: &Op| matches!(op, Op::Window { .. }) || op.produces_window_results();
     upstream.iter().any(|id| is_window(op(id)) && plan.key_clock(*id).is_some())

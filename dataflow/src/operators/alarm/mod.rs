@@ -5,8 +5,10 @@
 //! own times. Invariant: the times of a key's results decrease only when its clock is set back.
 
 mod checks;
+pub(crate) mod clock_change;
 pub(crate) mod commands;
 mod results;
+mod rules;
 mod sampler;
 pub(crate) mod state;
 mod turn;
@@ -14,9 +16,7 @@ mod turn;
 use super::window::rows::{ColumnAlignment, WindowColumns, WindowRecord, held_columns};
 use crate::batch::{Chunk, Rows, phase};
 use crate::clock::{EndOfHistory, Progress};
-use crate::column::Column;
-use crate::interface::{KeyEvaluator, Operator, OperatorContext, Postponement};
-use crate::kernel::Kernel;
+use crate::interface::{EvaluatedRows, Operator, OperatorContext, Postponement};
 use crate::observe::alarms::AlarmCommand;
 use crate::observe::gauge::StateFootprint;
 use crate::operators::keyed::contract::{KeyedState, SavedKeys};
@@ -27,13 +27,13 @@ use crate::state::key::{KeyColumns, KeySet, KeyTable, SavedKey};
 use crate::state::snapshot::{self, SnapshotError, SnapshotReader, SnapshotWriter};
 use crate::state::spill::KeyFacts;
 use crate::state::time::{ClockStep, FOREVER, NEVER};
-use checks::{Checker, KeyChecks, SavedChecks};
-use commands::{CommandReader, CommandRows, KeyCommand};
+use checks::{KeyChecks, SavedChecks};
+use commands::{CommandRows, KeyCommand};
 use rarog_columns::key_hash::hash_values;
 use rarog_plan::plan::{Alarm, Op};
-use rarog_plan::value::Value;
-use sampler::SignalSampler;
+use rules::AlarmRules;
 use serde::{Deserialize, Serialize};
+use smallvec::SmallVec;
 use state::{AlarmTimer, AlarmTimes, KeyAlarm};
 use std::cmp::Reverse;
 use std::collections::{BinaryHeap, VecDeque};
@@ -130,6 +130,8 @@ impl AlarmKeys {
     fn slot(&mut self, keys: &KeyColumns, row: usize) -> usize {
         let (slot, _) = self.table.slot(keys, row);
         if slot == self.slots.len() {
+            // An instance for one clock seldom has a second key.
+            self.slots.reserve_exact(usize::from(slot == 0));
             self.slots.push(AlarmSlot::default());
         }
         slot
@@ -164,14 +166,7 @@ impl AlarmKeys {
 }
 
 pub struct Alarms {
-    plan: Alarm,
-    key: KeyEvaluator,
-    when: Option<Kernel>,
-    clear: Option<Kernel>,
-    commands: Option<CommandReader>,
-    checker: Option<Checker>,
-    /// Created by the first batch of a live run, because a restore can precede that run.
-    sampler: Option<SignalSampler>,
+    rules: Arc<AlarmRules>,
     times: AlarmTimes,
     keys: AlarmKeys,
     /// Whether restored keys are missing from the alarm list.
@@ -184,22 +179,16 @@ pub(super) fn chunk_commands<'c>(chunk: &'c Chunk, context: &OperatorContext) ->
     commands.iter().filter(|of| of.stream == context.stream() && of.key.len() == alarm.key.len()).collect()
 }
 
-fn truth(column: &Column, row: usize) -> Option<bool> {
-    if let Value::Bool(is_true) = column.get(row) { Some(is_true) } else { None }
+/// Fails the pipeline if an alarm without `.ttl` has too many keys.
+pub(super) fn limit_keys(keys: usize, context: &OperatorContext) {
+    context.limit_keys(keys, ".alarm", "add .ttl(d) after it");
 }
 
 impl Alarms {
     pub fn new(alarm: &Alarm, context: &OperatorContext) -> Alarms {
         let Alarm { delay, repeat, silent, ttl, .. } = *alarm;
-        let kernel = |condition| context.kernel(condition, context.input_layout(0));
+        let rules = context.compiled(|| Arc::new(AlarmRules::new(alarm, context))).clone();
         Alarms {
-            plan: alarm.clone(),
-            key: KeyEvaluator::new(&alarm.key, context),
-            when: alarm.when.as_ref().map(kernel),
-            clear: alarm.clear.as_ref().map(kernel),
-            commands: alarm.commands.as_ref().map(|fields| CommandReader::new(fields, &alarm.key, context)),
-            checker: alarm.checks.as_ref().map(|checks| Checker::new(checks, context)),
-            sampler: None,
             times: AlarmTimes {
                 delay,
                 repeat,
@@ -207,7 +196,7 @@ impl Alarms {
                 ttl,
                 history_end: past_end(None, context),
                 gaps: Gaps::default(),
-                silence_until: context.plan().key_clock(context.node).map(|_| NEVER),
+                silence_until: rules.has_key_clocks.then_some(NEVER),
             },
             keys: AlarmKeys {
                 table: KeyTable::default(),
@@ -217,6 +206,7 @@ impl Alarms {
                 has_warned: false,
             },
             is_restored: false,
+            rules,
         }
     }
 
@@ -226,7 +216,7 @@ impl Alarms {
         keys.last_event = keys.last_event.max(if progress.highest == FOREVER { NEVER } else { progress.highest });
         let history_end = progress.history_end.or(times.history_end);
         let has_lasted = std::mem::replace(&mut times.silence_until, progress.silence_until) < progress.silence_until
-            && times.silent.is_some();
+            && keys.slots.iter().any(|key| times.silence_end(key.alarm.last_record).is_some());
         if times.history_end == history_end && times.gaps == *progress.gaps && !has_lasted {
             return;
         }
@@ -239,17 +229,65 @@ impl Alarms {
         }
     }
 
+    /// Processes a batch. `apply_input` applies its records and the commands of its stream.
+    #[inline]
+    fn take_turn(
+        &mut self,
+        chunk: &Chunk,
+        progress: &Progress,
+        records: Option<&EvaluatedRows>,
+        context: &OperatorContext,
+        apply_input: impl FnOnce(&mut AlarmTurn),
+    ) -> Option<Rows> {
+        self.begin_batch(progress);
+        let restored = if std::mem::take(&mut self.is_restored) { self.keys.table.used() } else { Vec::new() };
+        let mut checker = self.rules.checker.as_ref().map(|checker| checker.lock());
+        let mut turn = AlarmTurn {
+            plan: &self.rules.plan,
+            keys: &mut self.keys,
+            checker: checker.as_deref_mut(),
+            chunk,
+            progress,
+            times: &self.times,
+            records: records.map(|records| &records.rows),
+            context,
+            results: Vec::new(),
+            updates: Vec::new(),
+            with_rows: SmallVec::new(),
+            is_sampled: context.shared.env.alarms.is_some(),
+            row_slots: SmallVec::new(),
+            marks: Vec::new(),
+        };
+        for slot in restored {
+            turn.list(slot);
+        }
+        apply_input(&mut turn);
+        turn.pass_time();
+        if chunk.commands.is_some() && chunk.slice.is_none() {
+            for command in chunk_commands(chunk, context) {
+                // An instance for one key's clock gets only the commands for that key.
+                if self.rules.has_key_clocks || context.owns_key(hash_values(&command.key)) {
+                    turn.chunk_command(command);
+                }
+            }
+        }
+        sampler::sample(&mut turn, records, &self.rules.signal_columns);
+        turn.finish()
+    }
+
     fn update_keys(&mut self, update: impl Fn(&mut AlarmSlot)) {
-        for slot in self.keys.table.used() {
-            update(&mut self.keys.slots[slot]);
-            self.keys.schedule(slot, &self.times);
+        for slot in 0..self.keys.slots.len() {
+            if self.keys.table.is_used(slot) {
+                update(&mut self.keys.slots[slot]);
+                self.keys.schedule(slot, &self.times);
+            }
         }
     }
 
     fn saved(&self, slot: usize) -> impl Serialize {
         let key = &self.keys.slots[slot];
-        let checks = match self.checker.as_ref().zip(key.checks.as_ref()) {
-            Some((checker, checks)) => checker.saved(checks, key.is_decided),
+        let checks = match self.rules.checker.as_ref().zip(key.checks.as_ref()) {
+            Some((checker, checks)) => checker.lock().saved(checks, key.is_decided),
             None if key.is_decided => SavedChecks::Decided,
             None => SavedChecks::Undecided,
         };
@@ -274,31 +312,19 @@ fn past_end(time: Option<i64>, context: &OperatorContext) -> Option<EndOfHistory
     Some(EndOfHistory { time, complete_at: time.saturating_add(1), first_live: None })
 }
 
-/// The records of a batch with their keys and conditions.
-struct ConditionRows<'r> {
-    rows: &'r Rows,
-    keys: KeyColumns,
-    when: Option<Column>,
-    clear: Option<Column>,
-}
-
-impl ConditionRows<'_> {
-    #[inline]
-    fn apply(&self, rows: std::ops::Range<usize>, turn: &mut AlarmTurn) {
-        for row in rows {
-            if let Some(slot) = self.keys.hashes.get(row + AHEAD).and_then(|of| turn.keys.table.slot_to_prefetch(*of)) {
-                turn.keys.table.prefetch(slot);
-                rarog_columns::cpu::prefetch_all(&turn.keys.slots[slot]);
-            }
-            let when = self.when.as_ref().map_or(Some(false), |when| truth(when, row));
-            let clears = self.clear.as_ref().map_or(when == Some(false), |clear| truth(clear, row) == Some(true));
-            turn.record(&self.keys, row, RecordConditions { when, clears });
+#[inline]
+fn apply_records(records: &EvaluatedRows, rows: std::ops::Range<usize>, turn: &mut AlarmTurn) {
+    for row in rows {
+        if let Some(slot) = records.keys.hashes.get(row + AHEAD).and_then(|of| turn.keys.table.slot_to_prefetch(*of)) {
+            turn.keys.table.prefetch(slot);
+            rarog_columns::cpu::prefetch_all(&turn.keys.slots[slot]);
         }
+        turn.record(&records.keys, row, RecordConditions::of(records, row));
     }
 }
 
 /// Applies records and commands in the order of their arrival. A record precedes a command with the same cause.
-fn apply_rows(records: Option<&ConditionRows>, commands: Option<CommandRows>, turn: &mut AlarmTurn) {
+fn apply_rows(records: Option<&EvaluatedRows>, commands: Option<CommandRows>, turn: &mut AlarmTurn) {
     let place = |rows: &Rows, row: usize| {
         (rows.pos[row], if phase::of(rows.pos[row]) == phase::DIRECT { NEVER } else { rows.time[row] })
     };
@@ -306,8 +332,8 @@ fn apply_rows(records: Option<&ConditionRows>, commands: Option<CommandRows>, tu
     let mut apply_until = |last: (u64, i64), turn: &mut AlarmTurn| {
         if let Some(records) = records {
             let all = records.rows.len();
-            let end = if last.0 == u64::MAX { None } else { (next..all).find(|row| place(records.rows, *row) > last) };
-            records.apply(next..end.unwrap_or(all), turn);
+            let end = if last.0 == u64::MAX { None } else { (next..all).find(|row| place(&records.rows, *row) > last) };
+            apply_records(records, next..end.unwrap_or(all), turn);
             next = end.unwrap_or(all);
         }
     };
@@ -388,8 +414,8 @@ impl Operator for Alarms {
         from.each_entry(|bytes| {
             let (key, mut saved, checks): (SavedKey, AlarmSlot, SavedChecks) = snapshot::take(bytes)?;
             saved.is_decided = checks.is_decided();
-            if let (Some(checker), Some(_)) = (&self.checker, saved.alarm.last_record) {
-                saved.checks = Some(checker.restore(checks, saved.alarm.now.max(w))?);
+            if let (Some(checker), Some(_)) = (&self.rules.checker, saved.alarm.last_record) {
+                saved.checks = Some(checker.lock().restore(checks, saved.alarm.now.max(w))?);
             }
             saved.is_listed = from.is_reload && saved.alarm.is_listed();
             self.restore_key(key, saved, &alignment, if from.is_reload { NEVER } else { w });
@@ -412,58 +438,43 @@ impl Operator for Alarms {
         ports: Vec<Option<Rows>>,
         context: &OperatorContext,
     ) -> Option<Rows> {
-        self.begin_batch(progress);
-        if self.sampler.is_none() && context.shared.env.alarms.is_some() {
-            self.sampler = Some(SignalSampler::new(&self.plan, context));
-        }
-        let records = ports.first().and_then(Option::as_ref);
-        let evaluated = records.map(|rows| ConditionRows {
-            rows,
-            keys: self.key.of(rows),
-            when: self.when.as_mut().map(|when| context.eval(when, chunk, rows)),
-            clear: self.clear.as_mut().map(|clear| context.eval(clear, chunk, rows)),
+        let records = ports.first().and_then(Option::as_ref).map(|rows| {
+            let (evaluated, limit_hits) = self.rules.evaluate(rows, context);
+            context.limit_hits(chunk, rows, &limit_hits);
+            evaluated
         });
-        let commands = self.commands.as_mut().zip(ports.get(commands::PORT).and_then(Option::as_ref));
-        let commands = commands.map(|(reader, rows)| reader.read(chunk, rows, context));
-        let restored = if std::mem::take(&mut self.is_restored) { self.keys.table.used() } else { Vec::new() };
-        let mut turn = AlarmTurn {
-            plan: &self.plan,
-            keys: &mut self.keys,
-            checker: self.checker.as_mut(),
-            chunk,
-            progress,
-            times: &self.times,
-            records,
-            context,
-            results: Vec::new(),
-            updates: Vec::new(),
-            with_rows: Vec::new(),
-            is_sampled: self.sampler.is_some(),
-            row_slots: Vec::new(),
-            marks: Vec::new(),
-        };
-        for slot in restored {
-            turn.list(slot);
+        let commands = ports.get(commands::PORT).and_then(Option::as_ref);
+        let commands = commands.and_then(|rows| self.rules.commands(chunk, rows, context));
+        let results = self.take_turn(chunk, progress, records.as_ref(), context, |turn| {
+            apply_rows(records.as_ref(), commands, turn);
+        });
+        self.keys.compact(records.map_or(0, |records| records.rows.len()));
+        if self.rules.plan.ttl.is_none() && !self.rules.has_key_clocks {
+            limit_keys(self.keys.table.len(), context);
         }
-        apply_rows(evaluated.as_ref(), commands, &mut turn);
-        turn.pass_time();
-        if chunk.commands.is_some() && chunk.slice.is_none() {
-            // An instance for one key's clock gets only the commands for that key.
-            let is_selected = context.plan().key_clock(context.node).is_some();
-            for command in chunk_commands(chunk, context) {
-                if is_selected || context.owns_key(hash_values(&command.key)) {
-                    turn.chunk_command(command);
-                }
+        results
+    }
+
+    fn evaluate(&mut self, rows: &Rows, context: &OperatorContext) -> Option<EvaluatedRows> {
+        // A row may be evaluated again, and must be reported only once.
+        let (evaluated, limit_hits) = self.rules.evaluate(rows, context);
+        limit_hits.is_empty().then_some(evaluated)
+    }
+
+    fn apply_selected(
+        &mut self,
+        chunk: &Arc<Chunk>,
+        progress: &Progress,
+        evaluated: &EvaluatedRows,
+        selected: &[u32],
+        context: &OperatorContext,
+    ) -> Option<Rows> {
+        let results = self.take_turn(chunk, progress, Some(evaluated), context, |turn| {
+            for row in selected.iter().map(|row| *row as usize) {
+                turn.record(&evaluated.keys, row, RecordConditions::of(evaluated, row));
             }
-        }
-        if let Some(sampler) = &mut self.sampler {
-            sampler.sample(&mut turn, evaluated.as_ref().map_or(&[], |rows| &rows.keys.hashes));
-        }
-        let results = turn.finish();
-        self.keys.compact(records.map_or(0, Rows::len));
-        if self.plan.ttl.is_none() {
-            context.limit_keys(self.keys.table.len(), ".alarm", "add .ttl(d) after it");
-        }
+        });
+        self.keys.compact(selected.len());
         results
     }
 
@@ -500,9 +511,9 @@ impl Operator for Alarms {
 
     fn correct_clock(&mut self, step: ClockStep) -> bool {
         self.keys.last_event = step.corrected(self.keys.last_event);
-        if let Some(checker) = &self.checker {
+        if let Some(checker) = &self.rules.checker {
             for checks in self.keys.slots.iter_mut().filter_map(|key| key.checks.as_mut()) {
-                checker.correct_clock(checks, step);
+                checker.lock().correct_clock(checks, step);
             }
         }
         self.update_keys(|key| {

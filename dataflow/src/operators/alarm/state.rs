@@ -53,7 +53,7 @@ impl AlarmTimes {
     }
 
     #[inline]
-    fn silence_end(&self, last_record: Option<i64>) -> Option<i64> {
+    pub fn silence_end(&self, last_record: Option<i64>) -> Option<i64> {
         match self.silence_until {
             None => self.gaps.silence_deadline(last_record?, self.silent?),
             Some(until) => self.gaps.listened_deadline(last_record?, self.silent?).filter(|end| *end < until),

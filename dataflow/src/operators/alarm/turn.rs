@@ -3,7 +3,7 @@
 //! A timer fires once the watermark is past its time, and a command applies once the watermark has reached its time. A
 //! record first does both for its own key up to its time, so results do not depend on when other keys are visited.
 
-use super::checks::Checker;
+use super::checks::{Checker, MINUTE};
 use super::commands::KeyCommand;
 use super::results::{self, AlarmResult};
 use super::state::{AlarmEvent, AlarmMoment, AlarmTimer, AlarmTimes, AppliedCommand};
@@ -22,6 +22,7 @@ use crate::state::time::{FOREVER, NEVER};
 use rarog_columns::key_hash::hash_bytes;
 use rarog_plan::plan::{Alarm, Expr};
 use rarog_plan::value::Value;
+use smallvec::SmallVec;
 use std::cmp::Reverse;
 use std::sync::atomic::Ordering;
 
@@ -47,11 +48,11 @@ pub struct AlarmTurn<'t> {
     pub results: Vec<AlarmResult>,
     pub updates: Vec<AlarmUpdate>,
     /// The slots whose latest record is a row of `records`.
-    pub with_rows: Vec<u32>,
+    pub with_rows: SmallVec<[u32; 4]>,
     /// Whether to fill `row_slots` and `marks`.
     pub is_sampled: bool,
-    /// The slot of each row of `records`.
-    pub row_slots: Vec<u32>,
+    /// The rows of `records` that have been applied, each with its slot.
+    pub row_slots: SmallVec<[(u32, u32); 2]>,
     /// The changes with their key hashes and times, without reminders.
     pub marks: Vec<(u64, AlarmChange, i64)>,
 }
@@ -118,7 +119,7 @@ impl AlarmTurn<'_> {
         }
         let slot = self.keys.slot(keys, row);
         if self.is_sampled {
-            self.row_slots.push(slot as u32);
+            self.row_slots.push((row as u32, slot as u32));
         }
         if self.has_first_live() && !is_muted && self.keys.slots[slot].alarm.is_unannounced() {
             // Silence may have advanced the key beyond the end of its history.
@@ -184,10 +185,13 @@ impl AlarmTurn<'_> {
         // Its arrival time says nothing about the clock of its key.
         let is_untimed =
             self.chunk.is_untimed(rows, row) && self.context.plan().inputs.iter().any(|of| of.commands_only);
+        // Nor does a timestamp of this moment, if that clock is far behind.
+        let is_by_wall_clock =
+            self.progress.wall_ahead.is_some_and(|wall| command.time.abs_diff(wall) <= MINUTE.unsigned_abs());
         let slot = self.keys.slot(keys, row);
         let key = self.enter(slot, w, rows, row);
         let now = w.max(key.alarm.now);
-        if is_untimed && now != NEVER {
+        if (is_untimed || is_by_wall_clock) && now != NEVER {
             let time = self.progress.current.map_or(now, |current| current.max(now));
             let at = AlarmMoment { time, is_muted: command.is_historical };
             self.apply_command(

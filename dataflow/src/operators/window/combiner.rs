@@ -56,7 +56,9 @@ impl Combiner {
             use AccumulatorKind::{Moments, Numbers, TimedFlags, TimedNumbers, Values};
             !matches!(call.function.accumulator(), Moments | Numbers | TimedNumbers | TimedFlags | Values)
         });
-        let is_plain = context.plan().key_clock(context.node).is_none() && context.numbering().is_none();
+        let is_plain = context.plan().key_clock(context.node).is_none()
+            && !context.plan().refuses_future(context.node)
+            && context.numbering().is_none();
         (is_exact_and_small && is_plain).then(|| Combiner {
             grid,
             keys: KeyEvaluator::new(key, context),

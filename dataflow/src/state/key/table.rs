@@ -208,6 +208,8 @@ impl<E: TableEntry> KeyTable<E> {
                 slot
             }
             None => {
+                // Most tables of keys with their own clocks never get a second one.
+                self.entries.reserve_exact(usize::from(self.entries.is_empty()));
                 self.entries.push(entry);
                 (self.entries.len() - 1) as u32
             }

@@ -407,6 +407,23 @@ impl<'s> SnapshotReader<'s> {
         SnapshotReader { common, spilled, conversion, ..self }
     }
 
+    /// Like [`SnapshotReader::migrated`], for a conversion of each entry that follows those of earlier versions.
+    pub(crate) fn converting<T>(
+        &self,
+        common: &[u8],
+        conversion: &EntryConversion<'_>,
+        read: impl FnOnce(&SnapshotReader<'_>) -> T,
+    ) -> T {
+        let both = |entry: &mut &[u8], into: &mut Vec<u8>| {
+            let Some(first) = self.conversion else { return conversion(entry, into) };
+            let mut current = Vec::new();
+            first(entry, &mut current)?;
+            into.extend(convert_entries(&current, conversion)?);
+            Ok(())
+        };
+        read(&self.migrated(common, self.spilled, Some(&both)))
+    }
+
     /// Returns stored entries in the current version.
     pub(crate) fn converted<'e>(&self, entries: Cow<'e, [u8]>) -> Result<Cow<'e, [u8]>, SnapshotError> {
         match self.conversion {

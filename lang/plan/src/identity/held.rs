@@ -136,7 +136,7 @@ fn time(known: &Definitions, number: NodeId) -> Option<Definition> {
     if !node.op.uses_watermark() && !matches!(node.op, Op::Remember(_)) {
         return None;
     }
-    let clock_key = known.plan.key_clock(number).map(|(_, clock)| {
+    let clock_key = known.plan.declared_key_clock(number).map(|(_, clock)| {
         Vec::from_iter(
             clock.key.iter().take(node.inputs.len()).enumerate().map(|(port, key)| known.over(node, port, key)),
         )

@@ -82,7 +82,7 @@ impl Plan {
         self.nodes.iter().any(|node| node.op.remembers_records())
             && !self.nodes.iter().any(|node| matches!(node.op, Op::Late { .. }))
             && self.streams.iter().flat_map(|stream| &stream.clock).all(ClockTerm::is_default)
-            && self.key_clocks.is_empty()
+            && self.key_clocks.iter().all(|clock| clock.columns.is_empty())
             && !self.subscriptions.iter().any(|of| of.needs_file_order() || of.by_arrival && of.table.is_some())
     }
 

@@ -108,7 +108,7 @@ impl Plan {
             let columns = (0..).zip(&self.layouts[node.layout as usize].columns);
             let mut named = columns.filter(|(_, def)| *def.name == *field);
             let is_independent = match node.op.properties().distribution {
-                _ if self.key_clock(id).is_some() => false,
+                _ if self.declared_key_clock(id).is_some() => false,
                 Distribution::ByKey(_) => self.is_keyed_by(id, field),
                 Distribution::Single | Distribution::Anywhere | Distribution::WholeChunks => {
                     !node.op.remembers_records()

@@ -13,10 +13,9 @@ use super::graph::Graph;
 use crate::ast::AstOp;
 use crate::check::expression::Expressions;
 use crate::diagnostic::Diagnostic;
-use crate::explain::IDLE_NS;
 use crate::plan::{
-    self, Aggregate, Capture, Distribution, Element, Expr, InputId, Join, Key, KeyClock, KeyClockOperator, Node,
-    NodeId, Op, Sequence, SequenceEvent, StreamId, TimeDependence, join_key,
+    self, Aggregate, Capture, Distribution, Element, Expr, IDLE_NS, InputId, Join, Key, KeyClock, KeyClockOperator,
+    Node, NodeId, Op, Sequence, SequenceEvent, StreamId, TimeDependence, join_key,
 };
 use crate::span::Span;
 use std::collections::{BTreeMap, BTreeSet};

@@ -48,6 +48,7 @@ impl Case {
                 self.races_watermark(&events, self.out_of_order.max(self.shown_tolerance())),
                 "a record is further out of order than",
             ),
+            (self.listens_for_delayed_events(&events), "a device's delay varies"),
             (self.has_split_ties(&events), "Equal times on several workers"),
         ];
         first_that_applies(exceptions)
@@ -60,6 +61,14 @@ impl Case {
             || features()
                 .skip_while(|feature| !feature.has("v: sum(v, over: $D)"))
                 .any(|feature| feature.has(".alarm("))
+    }
+
+    /// Returns whether a keyed alarm measures `silent:` by listening, and some event arrives later than its timestamp says.
+    fn listens_for_delayed_events(&self, events: &[Record]) -> bool {
+        self.out_of_order == 0
+            && !self.has_end()
+            && self.stages.iter().any(|stage| stage.is_keyed && stage.feature.has("silent:"))
+            && !events.is_sorted_by_key(|event| event.time)
     }
 
     fn leap_exception(&self) -> Option<&'static str> {

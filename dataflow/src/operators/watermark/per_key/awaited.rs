@@ -18,7 +18,7 @@ const NAME_BYTES: usize = 48;
 pub struct AwaitedKeys {
     /// The keys on disk that count for the front, each with the result of [`KeyOperator::open_until`].
     pub cold: HashMap<u64, (KeyTime, Option<i64>)>,
-    /// Those of the keys that count, as far as they have had a record in this run.
+    /// Those of the keys that count. A state of an earlier release has none.
     pub names: HashMap<u64, Box<str>>,
 }
 
@@ -56,7 +56,7 @@ impl PerKey {
         cold.retain(|hash, (time, open)| add(*hash, time, *open));
         context.front.set(Some(front.to_rows()));
         let describe = |SlowestKey { hash, lag }| {
-            let name = names.get(&hash).map_or("a key that has not reported since the start", |name| name);
+            let name = names.get(&hash).map_or("a key that has not reported since the upgrade", |name| name);
             let lag = duration(lag / SECOND * SECOND);
             format!("totals over stream {} wait for {name}, whose clock is {lag} behind", context.stream())
         };

@@ -76,7 +76,8 @@ impl KeySteps<'_> {
         if self.key.state.time.own.clock.pending().is_some() {
             self.settle(record, Some(tick));
         }
-        let of_lane = |lane| KeyRecord { stamp, source: clocks.source_of(chunk, lane), delivery, now };
+        let sources = &self.batch.sources[..];
+        let of_lane = |lane: usize| KeyRecord { stamp, source: sources[lane], delivery, now };
         for &index in &self.time.ticks.own[tick.input as usize].producers {
             let lane = self.key.state.time.lane(index);
             lane.clock.settle(Some(stamp), clocks.lanes[index].rules, &clocks.listening);

@@ -24,13 +24,14 @@ use crate::clock::Progress;
 use crate::clock::history::{HistoryStage, StreamHistory};
 use crate::clock::keys::side_inputs::{SideInput, side_inputs};
 use crate::clock::keys::{ClockJump, Delivery, FileTime, KeyClocks, Wakeup};
-use crate::interface::{KeyEvaluator, Operator, OperatorContext};
+use crate::interface::{EvaluatedRows, KeyEvaluator, Operator, OperatorContext};
 use crate::limits::clocked_keys;
 use crate::observe::gauge::StateFootprint;
-use crate::operators::alarm::chunk_commands;
+use crate::operators::alarm::{self, chunk_commands};
 use crate::operators::build::build_operator;
 use crate::operators::keyed::cold_keys::fail;
 use crate::operators::keyed::key_cache::{KeyCache, MemoryWatch};
+use crate::run::route;
 use crate::state::changed_keys::ChangedKeys;
 use crate::state::gaps::Gaps;
 use crate::state::heap_size::{HeapSize, heap_size};
@@ -43,7 +44,6 @@ use indexmap::map::Entry;
 use key::{KeyDeadlines, KeyOperator};
 use rarog_columns::key_hash::hash_values;
 use rarog_plan::plan::{KeyClockOperator, Op};
-use rarog_plan::value::text::to_text;
 use saved::RestoredKeys;
 use spilled::ColdVisits;
 use std::cmp::Reverse;
@@ -53,8 +53,6 @@ use steps::{KeySteps, StepBuffers};
 use ticks::{KeyTick, TickPorts};
 use turns::{KeyResults, KeyTurn, KeyTurns, TurnCause};
 
-/// The maximum number of characters of a key in a warning.
-const MAX_SHOWN_CHARS: usize = 100;
 /// Beyond the limit, one in this many keys is evicted at once.
 const EVICTED_SHARE: usize = 16;
 
@@ -62,6 +60,10 @@ pub struct PerKey {
     time: OperatorTime,
     /// Indexed by port.
     keys: Vec<KeyEvaluator>,
+    /// Whether these are the default clocks of an alarm, which last only as long as the state of their keys.
+    is_default: bool,
+    /// An instance without keys, for [`Operator::evaluate`].
+    evaluator: Box<dyn Operator + Send>,
     /// The keys that are in memory.
     held: IndexMap<u64, KeyOperator, FixedState>,
     /// Indexed like `held`, until keys spill.
@@ -72,6 +74,8 @@ pub struct PerKey {
     buffers: StepBuffers,
     /// The keys that have got an instance, oldest first.
     instances: VecDeque<u64>,
+    /// See [`parked::instance_bytes`].
+    instance_bytes: usize,
     /// Serializes parked operators.
     writer: Option<SnapshotWriter>,
     /// Set if a reader with a single watermark waits for its keys.
@@ -150,6 +154,7 @@ impl PerKey {
         let is_alarm = |op: &Op| matches!(op, Op::Alarm(_));
         let has_alarm = || plan.nodes.iter().any(|of| is_alarm(&of.op) && of.inputs[0] == context.node);
         let awaits = |reader| side_inputs(plan, reader, context.clock_mode).contains(&SideInput::Front(context.node));
+        let key = |port| KeyEvaluator::of_port(&route::key(plan, context.node, port), port, context);
         Ok(PerKey {
             time: OperatorTime {
                 ticks: TickPorts::new(clock, &clocks, context),
@@ -160,13 +165,16 @@ impl PerKey {
                 silent: if let Op::Alarm(alarm) = &node.op { alarm.silent } else { None },
                 leads_to_alarm: is_alarm(&node.op) || matches!(node.op, Op::Reorder { .. }) && has_alarm(),
             },
-            keys: (0..).zip(&operator.key).map(|(port, key)| KeyEvaluator::of_port([key], port, context)).collect(),
+            keys: (0..node.inputs.len()).map(key).collect(),
+            is_default: operator.is_default(),
+            evaluator: build_operator(context)?,
             wakeups: vec![BinaryHeap::new(); context.clock_mode.sources.max(1)],
             held: IndexMap::default(),
             changed: ChangedKeys::default(),
             turns: KeyTurns::default(),
-            buffers: StepBuffers::new(build_operator(context)?),
+            buffers: StepBuffers::default(),
             instances: VecDeque::new(),
+            instance_bytes: parked::instance_bytes(&node.op),
             writer: None,
             awaited: (0..plan.nodes.len() as u32).any(awaits).then(AwaitedKeys::default),
             restored: None,
@@ -179,7 +187,10 @@ impl PerKey {
     /// Applies the listening, and collects the keys to process: those with rows, ticks or commands, and those that wake up.
     fn collect_turns(&mut self, batch: &KeyBatch, turns: &mut KeyTurns, has_changed: bool) {
         let KeyBatch { chunk, ports, inputs, context, .. } = *batch;
-        self.time.ticks.group(ports, inputs, turns, |port, rows| self.keys[port].of(rows).hashes);
+        self.time.ticks.group(ports, inputs, turns, |port, rows| match &batch.evaluated {
+            Some(evaluated) if port == 0 && self.is_default => evaluated.keys.hashes.clone(),
+            _ => self.keys[port].of(rows).hashes,
+        });
         if batch.news != News::None {
             self.wake_all(TurnCause::Told, turns, inputs);
         } else if has_changed || chunk.end {
@@ -237,13 +248,13 @@ impl PerKey {
         for (tick, jump) in self.buffers.jumps.drain(..) {
             report_jump(&self.time.ticks, tick, jump, batch);
         }
-        if turn.cause == TurnCause::Evicted {
+        if turn.cause == TurnCause::Evicted || self.is_default && key.operator.is_none() {
             return self.forget(hash);
         }
         if let (Some(awaited), Some(tick)) = (&mut self.awaited, turn.ticks.first())
             && batch.delivery != Delivery::File
         {
-            awaited.names.entry(hash).or_insert_with(|| key_name(&self.time.ticks, *tick, batch).into());
+            awaited.names.entry(hash).or_insert_with(|| self.time.ticks.key_name(*tick, batch.ports, context).into());
         }
         let pending = key.state.time.own.clock.pending();
         let pending = pending.map(|position| Wakeup { source: key.state.time.own.clock.source, position });
@@ -294,16 +305,10 @@ impl PerKey {
     }
 }
 
-fn key_name(ticks: &TickPorts, tick: KeyTick, KeyBatch { ports, context, .. }: &KeyBatch) -> String {
-    let (field, value) = ticks.key_of(tick, ports, context);
-    let value: String = to_text(&value).chars().take(MAX_SHOWN_CHARS).collect();
-    format!("{field} {value:?}")
-}
-
 #[cold]
 fn report_jump(ticks: &TickPorts, tick: KeyTick, jump: ClockJump, batch: &KeyBatch) {
     let context = batch.context;
-    if let Some(line) = context.shared.env.counters.clock_jumps.add(key_name(ticks, tick, batch), jump) {
+    if let Some(line) = context.shared.env.counters.clock_jumps.add(ticks.key_name(tick, batch.ports, context), jump) {
         context.shared.host.log("warn", format!("stream {}: {line}", context.stream()));
     }
 }
@@ -315,11 +320,15 @@ struct KeyBatch<'b> {
     header: Arc<Chunk>,
     /// With those of its side inputs.
     ports: &'b [Option<Rows>],
+    /// The rows of the first port.
+    evaluated: Option<EvaluatedRows>,
     /// The number of ports whose rows its operators get.
     inputs: usize,
     context: &'b OperatorContext,
     /// That of its records with a timestamp.
     delivery: Delivery,
+    /// By lane, the source of its records.
+    sources: Vec<u32>,
     /// See [`TickPorts::file_times`].
     file_times: Vec<i64>,
     /// That of the stream.
@@ -353,9 +362,9 @@ fn delivery(chunk: &Chunk, clocks: &KeyClocks) -> Delivery {
 fn add_commands(chunk: &Chunk, turns: &mut KeyTurns, inputs: usize, context: &OperatorContext) {
     let (Op::Alarm(alarm), Some(_)) = (&context.node().op, &chunk.commands) else { return };
     let Some((_, clock)) = context.plan().key_clock(context.node) else { return };
-    let part = alarm.key.iter().position(|part| part.value == clock.key[0]).unwrap_or_default();
+    let part = alarm.key.iter().position(|part| Some(&part.value) == clock.key.first());
     for command in chunk_commands(chunk, context) {
-        let key = hash_values(&command.key[part..=part]);
+        let key = hash_values(part.map_or(&command.key[..], |part| &command.key[part..=part]));
         if context.owns_key(key) {
             turns.entry(key, inputs).commands.push(command.clone());
         }
@@ -378,7 +387,7 @@ impl Operator for PerKey {
 
     fn footprint(&mut self) -> StateFootprint {
         let cache = self.cache.as_ref().map(|cache| cache.footprint()).unwrap_or_default();
-        StateFootprint { resident: (self.heap_bytes() + self.instance_bytes()) as u64 + cache.resident, ..cache }
+        StateFootprint { resident: (self.heap_bytes() + self.bytes_of_instances()) as u64 + cache.resident, ..cache }
     }
 
     fn apply(
@@ -410,9 +419,11 @@ impl Operator for PerKey {
             chunk,
             header: Arc::new(header),
             ports: &ports,
+            evaluated: ports[0].as_ref().and_then(|rows| self.evaluator.evaluate(rows, context)),
             inputs: if let Op::Clocks(_) = context.node().op { 0 } else { context.node().inputs.len() },
             context,
             delivery: delivery(chunk, clocks),
+            sources: (0..clocks.lanes.len()).map(|lane| clocks.source_of(chunk, lane)).collect(),
             file_times: if clocks.listening.is_file { ticks.file_times(chunk, &ports, file) } else { Vec::new() },
             history,
             news,
@@ -425,7 +436,12 @@ impl Operator for PerKey {
         let cold = self.cold_visits(&batch, has_changed).map_err(|error| fail(&error, context)).ok()?;
         let mut results = KeyResults::default();
         self.take_turns(&mut turns, cold, &batch, &mut results);
-        if self.held.len() + self.cache.as_ref().map_or(0, |cache| cache.cold_keys()) > clocked_keys() {
+        let keys = self.held.len() + self.cache.as_ref().map_or(0, |cache| cache.cold_keys());
+        if self.is_default {
+            if matches!(&context.node().op, Op::Alarm(alarm) if alarm.ttl.is_none()) {
+                alarm::limit_keys(keys, context);
+            }
+        } else if keys > clocked_keys() {
             self.evict(&mut turns, &batch);
             self.take_turns(&mut turns, ColdVisits::default(), &batch, &mut results);
         }

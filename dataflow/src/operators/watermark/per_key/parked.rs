@@ -6,19 +6,24 @@ use super::PerKey;
 use super::key::KeyOperator;
 use crate::clock::SavedWatermark;
 use crate::interface::{Operator, OperatorContext};
+use crate::operators::alarm::Alarms;
 use crate::operators::build::build_operator;
 use crate::state::gaps::Gaps;
 use crate::state::heap_size::heap_size;
 use crate::state::snapshot::{OperatorState, SnapshotError, SnapshotReader, SnapshotWriter, StateParts};
 use crate::state::spill::KeyFacts;
 use crate::state::time::RestoredClock;
+use rarog_plan::plan::Op;
 
 /// Beyond this many instances, the oldest is parked.
 const MAX_INSTANCES: usize = 8192;
 /// A larger state keeps its instance, because restoring it would cost more than a record should.
 const MAX_PARKED_BYTES: usize = 4096;
-/// The typical memory of an instance without state.
-pub const INSTANCE_BYTES: usize = 4096;
+
+/// Returns the typical memory of an instance without state.
+pub fn instance_bytes(op: &Op) -> usize {
+    if let Op::Alarm(_) = op { size_of::<Alarms>() } else { 4096 }
+}
 
 pub struct ParkedOperator {
     pub parts: StateParts,
@@ -72,14 +77,14 @@ impl KeyOperator {
 
 impl PerKey {
     /// Estimates the memory of the instances that are not parked.
-    pub(super) fn instance_bytes(&mut self) -> usize {
+    pub(super) fn bytes_of_instances(&mut self) -> usize {
         let keys = self.held.len();
         let samples = keys.min(MAX_INSTANCES / 8);
         let mut bytes = 0;
         for sample in 0..samples {
             let key = &mut self.held[sample * keys / samples];
             for operator in key.operator.iter_mut().chain(key.preview.as_mut().map(|preview| &mut preview.operator)) {
-                bytes += INSTANCE_BYTES + operator.footprint().resident as usize;
+                bytes += self.instance_bytes + operator.footprint().resident as usize;
             }
         }
         bytes * keys / samples.max(1)
@@ -88,8 +93,8 @@ impl PerKey {
     /// Registers the instance of the key at `place`, and parks another if there are too many.
     pub(super) fn limit_instances(&mut self, place: usize, context: &OperatorContext) {
         let Some((key, key_operator)) = self.held.get_index_mut(place) else { return };
-        // A trace refers to the runs of an instance.
-        let may_park = context.tracer().is_none();
+        // A trace refers to the runs of an instance, and that of an alarm is small.
+        let may_park = context.tracer().is_none() && !matches!(context.node().op, Op::Alarm(_));
         if !may_park || key_operator.operator.is_none() || std::mem::replace(&mut key_operator.is_queued, true) {
             return;
         }

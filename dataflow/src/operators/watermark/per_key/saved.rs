@@ -1,5 +1,6 @@
 //! Serializes per-key operators. The clock of a key is in the entry of that key.
 
+use super::awaited::AwaitedKeys;
 use super::key::{ClockedState, KeyDeadlines, KeyOperator};
 use super::spilled::BLOCK_KEYS;
 use super::{PerKey, parked};
@@ -33,6 +34,35 @@ pub enum PerKeyEntry<State> {
     Operator(u64, StateParts),
     /// A key on disk.
     Stored(u64, State, KeyDeadlines, Option<(KeyFacts, StateParts)>),
+    /// Another entry, with the name of a key that totals wait for.
+    Named(u64, Box<str>, Box<PerKeyEntry<State>>),
+}
+
+impl<State> PerKeyEntry<State> {
+    pub(super) fn named(self, awaited: Option<&AwaitedKeys>, hash: u64) -> PerKeyEntry<State> {
+        match awaited.and_then(|awaited| awaited.names.get(&hash)) {
+            Some(name) => PerKeyEntry::Named(hash, name.clone(), Box::new(self)),
+            None => self,
+        }
+    }
+
+    pub(super) fn unnamed(self, awaited: Option<&mut AwaitedKeys>) -> PerKeyEntry<State> {
+        let PerKeyEntry::Named(hash, name, entry) = self else { return self };
+        if let Some(awaited) = awaited {
+            awaited.names.insert(hash, name);
+        }
+        *entry
+    }
+
+    pub fn into_operator(self) -> Option<StateParts> {
+        match self {
+            PerKeyEntry::Resident(_, _, parts) => parts,
+            PerKeyEntry::Spilled(..) => None,
+            PerKeyEntry::Operator(_, parts) => Some(parts),
+            PerKeyEntry::Stored(.., operator) => operator.map(|(_, parts)| parts),
+            PerKeyEntry::Named(.., entry) => entry.into_operator(),
+        }
+    }
 }
 
 /// Returns the snapshot entry id of a key's operator.
@@ -69,7 +99,7 @@ impl PerKey {
         for place in self.changed.take(self.held.len(), |place| place < self.held.len(), None, into) {
             let Some((&hash, key)) = self.held.get_index_mut(place) else { continue };
             let parts = key.parts(&mut writer, context);
-            into.entry(id(hash), &PerKeyEntry::Resident(hash, &key.state, parts));
+            into.entry(id(hash), &PerKeyEntry::Resident(hash, &key.state, parts).named(self.awaited.as_ref(), hash));
         }
     }
 
@@ -128,7 +158,8 @@ impl PerKey {
         entry: PerKeyEntry<ClockedState>,
         restore: &mut KeyRestore,
     ) -> Result<(), SnapshotError> {
-        let (hash, state, parts) = match entry {
+        let (hash, state, parts) = match entry.unnamed(self.awaited.as_mut()) {
+            PerKeyEntry::Named(..) => return Err(SnapshotError::Damaged),
             PerKeyEntry::Resident(hash, state, parts) => (hash, state, parts),
             PerKeyEntry::Stored(hash, state, _, operator) => (hash, state, operator.map(|(_, parts)| parts)),
             PerKeyEntry::Spilled(hash, state, ..) => {

@@ -3,7 +3,7 @@
 //! The deadline of a key on disk is a wall-clock time. It is never after the listening that makes the key due.
 
 use super::key::{ClockedState, KeyDeadlines, KeyOperator};
-use super::parked::{INSTANCE_BYTES, ParkedOperator};
+use super::parked::ParkedOperator;
 use super::saved::PerKeyEntry;
 use super::turns::{KeyResults, KeyTurn, KeyTurns, TurnCause};
 use super::{KeyBatch, News, OperatorTime, PerKey};
@@ -99,7 +99,7 @@ impl PerKey {
     }
 
     fn key_footprint(&mut self) -> StateFootprint {
-        StateFootprint::in_memory(self.held.heap_bytes() + self.instance_bytes())
+        StateFootprint::in_memory(self.held.heap_bytes() + self.bytes_of_instances())
     }
 
     pub(super) fn spill_if_large(&mut self, into: &SnapshotWriter, context: &OperatorContext) {
@@ -223,7 +223,7 @@ impl KeyedState for PerKey {
 
     fn key_bytes(&self, hash: u64) -> usize {
         let Some(key) = self.held.get(&hash) else { return 0 };
-        let instance = if key.operator.is_some() { INSTANCE_BYTES + key.state_bytes as usize } else { 0 };
+        let instance = if key.operator.is_some() { self.instance_bytes + key.state_bytes as usize } else { 0 };
         size_of::<(u64, u64, KeyOperator)>() + key.heap_bytes() + instance
     }
 
@@ -239,7 +239,8 @@ impl KeyedState for PerKey {
             let is_listed = own.is_some_and(|own| own.is_listed);
             let facts = KeyFacts { due: self.time.earliest_wakeup(key), open: key.open(), is_listed };
             let operator = own.zip(key.parts(&mut writer, context));
-            into.push(hash, facts, &PerKeyEntry::Stored(hash, &key.state, key.deadlines, operator));
+            let entry = PerKeyEntry::Stored(hash, &key.state, key.deadlines, operator);
+            into.push(hash, facts, &entry.named(self.awaited.as_ref(), hash));
         }
     }
 
@@ -262,8 +263,8 @@ impl KeyedState for PerKey {
     fn add_keys(&mut self, entries: Vec<u8>, _: KeyLoad, _: &OperatorContext) -> Result<(), SnapshotError> {
         let mut rest = &entries[..];
         while !rest.is_empty() {
-            let PerKeyEntry::<ClockedState>::Stored(hash, state, deadlines, operator) = snapshot::take(&mut rest)?
-            else {
+            let entry = snapshot::take::<PerKeyEntry<ClockedState>>(&mut rest)?.unnamed(self.awaited.as_mut());
+            let PerKeyEntry::Stored(hash, state, deadlines, operator) = entry else {
                 return Err(SnapshotError::Damaged);
             };
             let parked = operator.map(|(facts, parts)| Box::new(ParkedOperator { parts, facts }));

@@ -9,7 +9,7 @@ use crate::batch::{Chunk, Rows, phase};
 use crate::clock::Progress;
 use crate::clock::history::StreamHistory;
 use crate::clock::keys::ClockJump;
-use crate::interface::Operator;
+use crate::interface::{EvaluatedRows, Operator};
 use crate::limits::clocked_keys;
 use crate::operators::build::build_operator;
 use crate::state::gaps::Gaps;
@@ -34,9 +34,22 @@ pub struct StepBuffers {
     taken: Vec<usize>,
 }
 
-impl StepBuffers {
-    pub fn new(spare: Box<dyn Operator + Send>) -> StepBuffers {
-        StepBuffers { spare: vec![spare], ..StepBuffers::default() }
+/// The rows that a key's operator gets at once.
+enum KeyInput<'i> {
+    Ports(Vec<Option<Rows>>),
+    Selected(&'i EvaluatedRows, &'i [u32]),
+}
+
+impl KeyInput<'_> {
+    const NONE: KeyInput<'static> = KeyInput::Ports(Vec::new());
+
+    /// Returns the highest time in the first port.
+    #[inline]
+    fn latest(&self) -> Option<i64> {
+        match self {
+            KeyInput::Ports(ports) => ports.first()?.as_ref()?.time.iter().copied().max(),
+            KeyInput::Selected(of, rows) => rows.iter().map(|row| of.rows.time[*row as usize]).max(),
+        }
     }
 }
 
@@ -116,7 +129,7 @@ impl<'s> KeySteps<'s> {
     pub fn tell_operator(&mut self) {
         let has_timers = matches!(self.batch.context.node().op, Op::Alarm(_) | Op::Remember(_));
         if (self.turn.cause == TurnCause::Told || !self.gaps.is_empty()) && has_timers && self.key.operator.is_some() {
-            self.run_operator(&self.batch.header, Vec::new(), None);
+            self.run_operator(&self.batch.header, KeyInput::NONE, None);
         }
     }
 
@@ -144,11 +157,22 @@ impl<'s> KeySteps<'s> {
             self.apply_commands();
         }
         if self.batch.chunk.end {
-            self.silence_until = if self.time.clocks.listening.is_file { FOREVER } else { NEVER };
-            self.finish(self.all_records(), self.time.clocks.final_time(&self.key.state.time, &self.time.file));
+            self.end_input();
         }
         self.drop_empty_operator();
         self.key.update_deadlines();
+    }
+
+    fn end_input(&mut self) {
+        let end = self.time.clocks.final_time(&self.key.state.time, &self.time.file);
+        if self.time.clocks.listening.is_file {
+            self.silence_until = FOREVER;
+            if self.key.operator.as_ref().and_then(|operator| operator.next_silence()).is_some_and(|time| time <= end) {
+                let mut silences = self.batch.context.shared.env.counters.final_silences.lock();
+                silences.get_or_insert((0, self.time.file.now())).0 += 1;
+            }
+        }
+        self.finish(self.all_records(), end);
     }
 
     /// Applies what the listening up to this chunk has made due.
@@ -194,7 +218,7 @@ impl<'s> KeySteps<'s> {
             } else {
                 self.buffers.watermarks.push(until.max(self.key.state.watermark));
                 self.buffers.records.push(0);
-                self.run_operator(&self.batch.header, Vec::new(), None);
+                self.run_operator(&self.batch.header, KeyInput::NONE, None);
             }
             self.key.update_deadlines();
             if self.key.deadlines == before {
@@ -268,7 +292,7 @@ impl<'s> KeySteps<'s> {
     fn apply_commands(&mut self) {
         self.ensure_operator();
         let commands = Some(Arc::new(self.turn.commands.clone()));
-        self.run_operator(&Arc::new(Chunk { commands, ..Chunk::clone(&self.batch.header) }), Vec::new(), None);
+        self.run_operator(&Arc::new(Chunk { commands, ..Chunk::clone(&self.batch.header) }), KeyInput::NONE, None);
     }
 
     /// Takes the key's rows before the position `end`. The result is empty if there are none.
@@ -292,6 +316,17 @@ impl<'s> KeySteps<'s> {
     /// Passes the pending watermarks to the operator, with the key's rows before the position `end`.
     #[inline]
     pub fn flush(&mut self, end: u64) {
+        if let (Some(evaluated), [own, others @ ..]) = (&self.batch.evaluated, &self.turn.rows[..])
+            && others.iter().all(Vec::is_empty)
+        {
+            let own = &own[self.buffers.taken[0]..];
+            let count = own.partition_point(|row| evaluated.rows.pos[*row as usize] < end);
+            if count > 0 {
+                self.buffers.taken[0] += count;
+                self.ensure_operator();
+                return self.run_operator(&self.batch.header, KeyInput::Selected(evaluated, &own[..count]), None);
+            }
+        }
         let ports = self.take_rows(end);
         self.feed(ports);
     }
@@ -303,7 +338,7 @@ impl<'s> KeySteps<'s> {
             self.ensure_operator();
         }
         if !ports.is_empty() || !self.buffers.watermarks.is_empty() {
-            self.run_operator(&self.batch.header, ports, None);
+            self.run_operator(&self.batch.header, KeyInput::Ports(ports), None);
         }
     }
 
@@ -322,7 +357,7 @@ impl<'s> KeySteps<'s> {
     }
 
     /// Applies the operator with the pending watermarks. With `end`, its input ends at a record, with a highest event time.
-    fn run_operator(&mut self, header: &Arc<Chunk>, mut ports: Vec<Option<Rows>>, end: Option<(u32, i64)>) {
+    fn run_operator(&mut self, header: &Arc<Chunk>, input: KeyInput, end: Option<(u32, i64)>) {
         let all_records = self.all_records();
         let StepBuffers { watermarks, records, results, .. } = &mut *self.buffers;
         let state = &mut self.key.state;
@@ -336,8 +371,7 @@ impl<'s> KeySteps<'s> {
             progress.gaps = &self.gaps;
             let is_complete =
                 self.time.silent.is_some() && !self.time.clocks.lanes[0].is_held(state.time.own.clock.source);
-            let records = ports.first().and_then(Option::as_ref).filter(|_| is_complete);
-            let latest = records.and_then(|rows| rows.time.iter().copied().max()).unwrap_or(NEVER);
+            let latest = if is_complete { input.latest().unwrap_or(NEVER) } else { NEVER };
             progress.silence_until = Some(self.silence_until.max(state.own).max(latest));
             if let Some((_, highest)) = end {
                 progress.end = true;
@@ -347,13 +381,20 @@ impl<'s> KeySteps<'s> {
                 && !self.time.clocks.listening.is_file
             {
                 progress.current = Some(state.time.own.clock.at_wall_clock(now));
+                progress.wall_ahead = state.time.own.clock.lags().then_some(now);
             }
             if let Some(history) = self.history {
                 history.tell(&context.for_clock(), &mut progress);
             }
-            ports.resize(self.turn.rows.len(), None);
+            let apply = || match input {
+                KeyInput::Ports(mut ports) => {
+                    ports.resize(self.turn.rows.len(), None);
+                    operator.apply(header, &progress, ports, context)
+                }
+                KeyInput::Selected(of, rows) => operator.apply_selected(header, &progress, of, rows, context),
+            };
             let rows = if let Some(provisional) = &mut state.provisional {
-                let rows = context.at_once(|| operator.apply(header, &progress, ports, context));
+                let rows = context.at_once(apply);
                 let rows = rows.and_then(|rows| provisional.new_results(rows, ResultStage::Final, context));
                 if !provisional.retain(state.watermark, context) {
                     state.provisional = None;
@@ -361,7 +402,7 @@ impl<'s> KeySteps<'s> {
                 self.key.preview = None;
                 rows
             } else {
-                operator.apply(header, &progress, ports, context)
+                apply()
             };
             results.extend(rows.map(|rows| context.finished(rows)));
         }
@@ -372,7 +413,7 @@ impl<'s> KeySteps<'s> {
     /// Fires everything after a record, as at the end of the input, and drops the operator.
     pub fn finish(&mut self, record: u32, highest: i64) {
         if self.key.operator.is_some() {
-            self.run_operator(&self.batch.header, Vec::new(), Some((record, highest)));
+            self.run_operator(&self.batch.header, KeyInput::NONE, Some((record, highest)));
             self.key.operator = None;
             self.key.state.provisional = None;
         }

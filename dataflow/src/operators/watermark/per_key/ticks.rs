@@ -5,8 +5,14 @@ use crate::batch::{Chunk, Rows, phase};
 use crate::clock::keys::side_inputs::{KeyColumn, SideInput, key_columns, side_inputs};
 use crate::clock::keys::{FileTime, KeyClocks};
 use crate::interface::OperatorContext;
+use crate::kernel::RowRecord;
 use crate::state::key::KeyColumns;
+use rarog_plan::plan::Op;
 use rarog_plan::value::Value;
+use rarog_plan::value::text::to_text;
+
+/// The maximum number of characters of a key's value in a warning.
+const MAX_SHOWN_CHARS: usize = 100;
 
 /// A record of a key, as its clock sees it.
 #[derive(Clone, Copy)]
@@ -20,7 +26,8 @@ pub struct KeyTick {
 
 pub struct TickPort {
     port: usize,
-    key: KeyColumn,
+    /// `None` for a default clock, which has the key of its alarm.
+    key: Option<KeyColumn>,
     /// The lanes of producers that its records advance.
     pub producers: Vec<usize>,
 }
@@ -44,8 +51,10 @@ impl TickPorts {
         let own = key_columns(plan, clock).filter_map(|key| {
             let port = key.port(plan, context.node).or_else(|| side_port(SideInput::Ticks(key)))?;
             let producers = (1..clocks.lanes.len()).filter(|lane| clocks.lanes[*lane].columns.contains(&key));
-            Some(TickPort { port, key, producers: producers.collect() })
+            Some(TickPort { port, key: Some(key), producers: producers.collect() })
         });
+        let is_default = plan.declared_key_clock(context.node).is_none();
+        let own = own.chain(is_default.then_some(TickPort { port: 0, key: None, producers: Vec::new() }));
         let all = key_columns(plan, clock).filter_map(|key| Some((side_port(SideInput::AllTicks(key))?, key)));
         TickPorts { own: own.collect(), all: all.collect() }
     }
@@ -61,7 +70,8 @@ impl TickPorts {
         for (port, rows) in ports.iter().enumerate() {
             let ticked = (0..).zip(&self.own).find(|(_, of)| of.port == port);
             let (Some(rows), true) = (rows, port < inputs || ticked.is_some()) else { continue };
-            let keys = ticked.map_or_else(|| row_hashes(port, rows), |(_, of)| hashes(rows, of.key));
+            let keys =
+                ticked.and_then(|(_, of)| of.key).map_or_else(|| row_hashes(port, rows), |key| hashes(rows, key));
             for (row, key) in (0..).zip(keys) {
                 let turn = turns.entry(key, inputs);
                 if let Some(own) = turn.rows.get_mut(port) {
@@ -98,11 +108,26 @@ impl TickPorts {
         times
     }
 
-    /// Returns the name of the key's field, and its value in a record.
-    pub fn key_of<'c>(&self, tick: KeyTick, ports: &[Option<Rows>], context: &'c OperatorContext) -> (&'c str, Value) {
+    /// Returns the fields of the key with their values in a record, as in `device "a"`.
+    pub fn key_name(&self, tick: KeyTick, ports: &[Option<Rows>], context: &OperatorContext) -> String {
         let TickPort { port, key, .. } = self.own[tick.input as usize];
-        let layout = &context.plan().layouts[context.plan().inputs[key.input as usize].layout as usize];
-        let value = ports[port].as_ref().map(|rows| rows.columns[key.column as usize].get(tick.row as usize));
-        (&layout.columns[key.column as usize].name, value.unwrap_or_default())
+        let Some(rows) = &ports[port] else { return String::new() };
+        let row = tick.row as usize;
+        let named = |field: &str, value: Value| {
+            format!("{field} {:?}", to_text(&value).chars().take(MAX_SHOWN_CHARS).collect::<String>())
+        };
+        match (key, &context.node().op) {
+            (Some(KeyColumn { input, column }), _) => {
+                let layout = &context.plan().layouts[context.plan().inputs[input as usize].layout as usize];
+                named(&layout.columns[column as usize].name, rows.columns[column as usize].get(row))
+            }
+            (None, Op::Alarm(alarm)) => {
+                let record = RowRecord { rows, layout: context.input_layout(port), row, parts: &[] };
+                let mut evaluator = context.evaluator();
+                let parts = alarm.key.iter().map(|part| named(&part.name, evaluator.eval(&part.value, &record)));
+                Vec::from_iter(parts).join(", ")
+            }
+            (None, _) => unreachable!("only an alarm has a default clock"),
+        }
     }
 }

@@ -126,7 +126,7 @@ impl IdTable<'_> {
                 content.add(&self.plan.streams[input.stream as usize].name);
             }
         }
-        if let Some((clock, operator)) = self.plan.key_clock(node) {
+        if let Some((clock, operator)) = self.plan.declared_key_clock(node) {
             let (delay, idle) =
                 if self.form.has_delays() { (operator.out_of_order, operator.idle) } else { (0, IDLE_NS) };
             content.add(&("clock per key", delay, idle));
