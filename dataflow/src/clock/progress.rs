@@ -27,7 +27,7 @@ pub struct Progress<'c> {
     pub first: Option<i64>,
     /// The event time that corresponds to the wall clock. Set for an alarm in a live run.
     pub current: Option<i64>,
-    /// The wall-clock time, if the clock of an alarm's key is known to be far behind it.
+    /// The wall-clock time, if the clock of an alarm's key is known to be more than `idle` behind it.
     pub wall_ahead: Option<i64>,
     pub gaps: &'c Gaps,
     /// Set for a key with its own clock. Only the silences that end before this time have lasted long enough.

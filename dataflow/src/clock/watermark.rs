@@ -4,6 +4,7 @@
 //! that processes chunks in order can query it before and after each record, and find the record at which it reached a
 //! given time. That is the *strict* watermark; one with a [`Tolerance`] trails it.
 
+use super::history::HistoryStage;
 use super::progress::sub;
 use super::tolerance::Tolerance;
 use super::{Progress, ShownDisorder};
@@ -203,7 +204,10 @@ impl Watermark {
 
     /// See [`Progress::first`]. Without any record, idle sources can begin the time of a new operator.
     pub(super) fn first(&self, chunk: &Chunk, progress: &Progress) -> Option<i64> {
-        if self.highest_record() != NEVER || progress.start() != NEVER {
+        // Before a history is read, the clocks of its live sources are set to its end.
+        let is_historical = chunk.history.as_ref().is_some_and(|history| history.stage == HistoryStage::Records);
+        let before = if is_historical { self.clocks.get(chunk.source as usize).copied() } else { None };
+        if before.unwrap_or_else(|| self.highest_record()) != NEVER || progress.start() != NEVER {
             return None;
         }
         let delayed = |(source, time): (u32, i64)| {

@@ -18,6 +18,7 @@ use crate::column::Column;
 use crate::decode::DeadRecord;
 use crate::encode::Encoder;
 use crate::interface::OperatorContext;
+use crate::limits::max_ahead;
 use crate::observe::trace::TracePoint;
 use rarog_plan::plan::{NodeId, Op, Plan, RecordOrder};
 use rarog_plan::value::Value;
@@ -98,7 +99,8 @@ impl OperatorContext {
             }
         });
         let Some(reader) = self.late.reader else {
-            self.report_dead_letters(chunk, &parts.collect::<Vec<_>>());
+            let detail = |rows: &Rows, row| self.late_detail(chunk, rows, row);
+            self.report_dead_letters("late", detail, chunk, &parts.collect::<Vec<_>>());
             return None;
         };
         let plan = self.plan();
@@ -114,6 +116,21 @@ impl OperatorContext {
             Rows { columns: columns[port].iter().map(column).collect(), whole, ..rows }
         };
         Rows::in_order(parts.map(fit).collect())
+    }
+
+    /// Reports rows that are ahead of the wall clock. See [`Plan::refuses_future`].
+    #[cold]
+    pub(crate) fn refuse_future(&self, chunk: &Chunk, port: usize, rows: Rows) {
+        self.shared.env.counters.future.fetch_add(rows.len() as u64, Ordering::Relaxed);
+        let detail = |rows: &Rows, row: usize| {
+            format!(
+                "its timestamp {} is more than {} ahead of the clock, and the stream has a single watermark. If it is local \
+                 time, specify the zone: .from(…, time_zone: …); to use each device's own clock: .watermark(per: …)",
+                to_text(&Value::Time(rows.time[row])),
+                max_ahead()
+            )
+        };
+        self.report_dead_letters("future", detail, chunk, &[(port, self.whole(chunk, port, rows))]);
     }
 
     /// Restores the fields that are not columns from the records' chunk.
@@ -132,7 +149,13 @@ impl OperatorContext {
     }
 
     /// Reports the rows of each port as dead letters, in arrival order.
-    fn report_dead_letters(&self, chunk: &Chunk, parts: &[(usize, Rows)]) {
+    fn report_dead_letters(
+        &self,
+        reason: &'static str,
+        detail: impl Fn(&Rows, usize) -> String,
+        chunk: &Chunk,
+        parts: &[(usize, Rows)],
+    ) {
         let encoders: Vec<Encoder> = parts.iter().map(|(port, _)| Encoder::new(self.input_layout(*port))).collect();
         let rows_of = |part: usize| {
             let rows = &parts[part].1;
@@ -145,12 +168,12 @@ impl OperatorContext {
             let index = pos >> phase::BITS;
             encoders[part].flat(&mut raw, &parts[part].1, row);
             self.shared.dead(DeadRecord {
-                reason: "late",
+                reason,
                 chunk: chunk.seq,
                 index,
                 position: None,
                 stream: Some(self.stream()),
-                detail: self.late_detail(chunk, &parts[part].1, row),
+                detail: detail(&parts[part].1, row),
                 raw,
                 retry: None,
             });

@@ -9,12 +9,11 @@ use crate::clock::history::StreamHistory;
 use crate::clock::keys::side_inputs::reads_corrections;
 use crate::clock::{Progress, StreamClock, WatermarkSpan};
 use crate::interface::{Operator, OperatorContext};
-use crate::limits::{max_ahead, max_ahead_ns};
+use crate::limits::max_ahead_ns;
 use crate::state::snapshot::{SnapshotError, SnapshotReader, SnapshotWriter};
 use crate::state::time::FOREVER;
 use rarog_plan::plan::{Op, Window};
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 /// Spreads the epochs of a key over the range of hashes.
 const EPOCH_MULTIPLIER: u64 = 0x9E37_79B9_7F4A_7C15;
@@ -51,15 +50,7 @@ fn without_future(port: usize, rows: Rows, chunk: &Chunk, context: &OperatorCont
     }
     let (future, kept): (Vec<u32>, Vec<u32>) =
         (0..rows.len() as u32).partition(|row| rows.time[*row as usize] > latest);
-    context.shared.env.counters.future.fetch_add(future.len() as u64, Ordering::Relaxed);
-    for row in future {
-        let detail = format!(
-            "its timestamp is more than {} ahead of the clock, and the stream has a single watermark. If it is local time, \
-             specify the zone: .from(…, time_zone: …); to use each device's own clock: .watermark(per: …)",
-            max_ahead()
-        );
-        context.dead("future", detail, chunk, &rows, context.input_layout(port), row as usize);
-    }
+    context.refuse_future(chunk, port, rows.take(&future));
     rows.select(&kept)
 }
 

@@ -168,3 +168,51 @@ stream S = Paid .partition_by(k) .alarm(silent: 8m) .emit(k, alarm)"#
         assert_eq!(summary(&run.lines()), ["361 a", "831 a"]);
     });
 }
+
+/// Each reports every 2 s. Their clocks go wrong before, during or long before a downtime of three times `silent:`.
+#[test]
+fn restart_raises_no_healthy_key_whose_clock_is_doubted() {
+    let streams = of_readings("stream S = In .partition_by(k) .alarm(silent: 8s) .emit(k, alarm)");
+    let stepping = |at: i64, by: i64| move |time: i64| if time < at { time } else { time + by };
+    let clocks: [&dyn Fn(i64) -> i64; 7] = [
+        &stepping(97, HOUR),
+        &stepping(97, -HOUR),
+        &stepping(110, HOUR),
+        &stepping(110, -HOUR),
+        &stepping(110, -30),
+        &|time| time.min(10),
+        &|time| time.min(60),
+    ];
+    for connector in [Connector::Mqtt, Connector::Kafka] {
+        Scenario::check_timed(connector, &streams, 1, |run| {
+            run.start();
+            for time in (2..=160).step_by(2) {
+                run.skip_to(time);
+                match time {
+                    100 => run.stop(),
+                    124 => run.start(),
+                    _ => {}
+                }
+                for (key, clock) in clocks.iter().enumerate() {
+                    run.publish(0, reading(clock(time), &key.to_string(), 0));
+                }
+            }
+            assert_eq!(summary(&run.lines()), [""; 0]);
+        });
+    }
+}
+
+/// The clock stands still from 10 s on, and is not doubted yet when one reading is high.
+#[test]
+fn frozen_clock_does_not_shorten_a_delay() {
+    let streams = of_readings("stream S = In .partition_by(k) .alarm(when: v > 5, delay: 5s) .emit(k, alarm)");
+    Scenario::check_timed(Connector::Mqtt, &streams, 1, |run| {
+        run.start();
+        for time in (2..=120).step_by(2) {
+            run.skip_to(time);
+            run.publish(0, reading(time.min(10), "blip", if time == 40 { 9 } else { 0 }));
+            run.publish(0, reading(time.min(10), "warm", if time >= 40 { 9 } else { 0 }));
+        }
+        assert_eq!(run.results("k"), json!(["warm"]));
+    });
+}

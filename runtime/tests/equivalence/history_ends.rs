@@ -214,3 +214,16 @@ fn historical_command_precedes_the_raise_at_the_end() {
 fn session_that_ends_with_the_history_changes_a_row_afterwards() {
     assert_eq!(crate::check::check(&crate::examples::stored_case("session-ends-with-history")), Ok(()));
 }
+
+#[test]
+fn empty_windows_begin_with_the_first_event_of_a_history() {
+    let history = [reading(1, "a", 0), reading(10, "a", 0)];
+    let streams = "stream Counts = Readings .where(v > 5) .window(4s, empty: 20s) .aggregate(n: count()) .emit(n)";
+    check(Connector::Kafka, &history, streams, |run| {
+        run.skip_to(11);
+        run.start();
+        run.skip_to(60);
+        run.publish(0, reading(60, "a", 0));
+        assert_eq!(summary(&run.lines()), ["12 0", "16 0", "20 0"]);
+    });
+}

@@ -97,7 +97,7 @@ impl<'c> Model<'c> {
 
     fn run(&self, program: &str, mut input: Vec<String>) -> Result<Vec<String>, String> {
         input.push(reference::unread_event(reference::horizon(self.case)));
-        reference::replay(&plan_of(program), &input)
+        reference::replay_merged(&plan_of(program), &self.records, &input)
     }
 
     /// Returns the results that have fired when the history of a stage ends.
@@ -188,7 +188,8 @@ impl<'c> Model<'c> {
         }
         let program = self.program.replace(definition, "Row .emit(k, v, id)") + "event Row { k: int, v: int, id: int }";
         let streams = self.stateless_readers(stage);
-        let mut lines = self.run(&program, input)?;
+        input.push(reference::unread_event(reference::horizon(self.case)));
+        let mut lines = reference::replay(&plan_of(&program), &input)?;
         lines.retain(|line| streams.iter().any(|stream| stream_of(line) == Some(stream)));
         Ok(lines)
     }

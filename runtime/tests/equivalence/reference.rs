@@ -29,19 +29,17 @@ impl Intake for Chunks {
 }
 
 pub fn run(case: &Case, plan: &Arc<Plan>) -> Result<Vec<String>, String> {
-    let mut input = ReferenceInput::new(plan);
-    let mut now = case.start;
-    input.push(Some(now), &[]);
     let mut merged = if plan.needs_time_order() { case.with_sorted_files().merged() } else { case.merged() };
     if case.is_jittered {
         merged.sort_by_key(|record| record.time);
     }
-    let foreign = Vec::from_iter(merged.drain(..before_first_event(&merged, plan)));
-    if !foreign.is_empty() {
-        now = foreign.iter().filter_map(|record| record.usable_time()).fold(now, i64::max);
-        input.push(Some(now), &payloads(&foreign));
-        input.chunks.back_mut().expect("it was just added").chunk.stop_clocks();
-    }
+    let (plan, foreign) = before_first_event(&merged, plan);
+    let mut input = ReferenceInput::new(&plan);
+    let mut now = case.start;
+    input.push(Some(now), &[]);
+    let foreign = Vec::from_iter(merged.drain(..foreign));
+    now = foreign.iter().filter_map(|record| record.usable_time()).fold(now, i64::max);
+    input.push_without_clocks(Some(now), &payloads(&foreign));
     // The wall clock matters only to timers and to future-dated rows.
     for records in merged.split_inclusive(|record| record.kind == RecordKind::FutureRow) {
         now = records.iter().filter_map(|record| record.usable_time()).fold(now, i64::max);
@@ -56,14 +54,33 @@ pub fn run(case: &Case, plan: &Arc<Plan>) -> Result<Vec<String>, String> {
 }
 
 /// Empty windows without keys begin with the first event of their own sources, and the reference has only one. Returns the
-/// number of records before that event, which must not advance its clock.
-fn before_first_event(merged: &[Record], plan: &Plan) -> usize {
-    let begins = |node: &&Node| matches!(&node.op, Op::Window { empty: Some(_), key, .. } if key.is_empty());
-    let Some(window) = plan.nodes.iter().find(begins) else { return 0 };
-    let inputs = || plan.streams[window.stream as usize].clock.iter().filter_map(|term| term.input);
-    let is_read =
-        |record: &Record| inputs().any(|input| *plan.inputs[input as usize].event == format!("E{}", record.topic));
-    merged.iter().position(|record| is_read(record) && record.usable_time().is_some()).unwrap_or(0)
+/// number of records before that event, which must not advance its clock. If there is none, the plan changes so that they
+/// never begin.
+fn before_first_event(merged: &[Record], plan: &Arc<Plan>) -> (Arc<Plan>, usize) {
+    let begins = |node: &Node| matches!(&node.op, Op::Window { empty: Some(_), key, .. } if key.is_empty());
+    let mut plan = Plan::clone(plan);
+    let mut first = None;
+    for window in plan.nodes.iter_mut().filter(|node| begins(node)) {
+        let inputs = || plan.streams[window.stream as usize].clock.iter().filter_map(|term| term.input);
+        let is_read =
+            |record: &Record| inputs().any(|input| *plan.inputs[input as usize].event == format!("E{}", record.topic));
+        let own = merged.iter().position(|record| is_read(record) && record.usable_time().is_some());
+        if let (Op::Window { from_start, .. }, None) = (&mut window.op, own) {
+            *from_start = false;
+        }
+        first = first.or(own);
+    }
+    (Arc::new(plan), first.unwrap_or(0))
+}
+
+/// Like [`replay`], for lines that begin with these records.
+pub fn replay_merged(plan: &Arc<Plan>, merged: &[Record], lines: &[String]) -> Result<Vec<String>, String> {
+    let (plan, foreign) = before_first_event(merged, plan);
+    let mut input = ReferenceInput::new(&plan);
+    input.push_without_clocks(None, &lines[..foreign]);
+    input.push(None, &lines[foreign..]);
+    input.end(None);
+    input.run()
 }
 
 /// Returns the results of the devices of a fleet. With per-key clocks, each runs alone, unless the end of a file decides.
@@ -137,6 +154,13 @@ impl<'p> ReferenceInput<'p> {
     fn push(&mut self, now: Option<i64>, lines: &[String]) {
         let text: String = lines.iter().flat_map(|line| [line, "\n"]).collect();
         self.decode(Chunk { now: now.map(wall_at), ..Chunk::default() }, &text);
+    }
+
+    fn push_without_clocks(&mut self, now: Option<i64>, lines: &[String]) {
+        if !lines.is_empty() {
+            self.push(now, lines);
+            self.chunks.back_mut().expect("it was just added").chunk.stop_clocks();
+        }
     }
 
     /// As an embedded session does.

@@ -78,7 +78,8 @@ pub fn run(case: &Case, plan: &Arc<Plan>) -> Result<Vec<String>, String> {
     } else {
         0
     };
-    for _ in 0..2 {
+    // Each step is a single chunk. One proves the listening, one fires the keys, and one tells the streams that wait for them.
+    for _ in 0..3 {
         let silence = FINAL_SILENCE_TICKS * case.tick() + lag + if is_backlog { case.end() } else { 0 };
         simulation.advance(simulation.now + silence)?;
     }

@@ -176,32 +176,35 @@ impl KeyClock {
         listening.position(self.source).saturating_sub(self.heard)
     }
 
-    /// Returns by how much the clock must be past a time, and the position before which it does not count at all.
+    /// Returns a time, the position at which it reaches that by listening, and the position before which listening does not
+    /// count at all.
     #[inline]
-    fn margins(&self, idle: i64) -> (i64, i64) {
+    fn course(&self, idle: i64) -> (i64, i64, i64) {
         match self.evidence {
-            Evidence::Untimed | Evidence::Pace(_) => (0, NEVER),
-            Evidence::Lead(_) => (idle, NEVER),
+            Evidence::Untimed | Evidence::Pace(_) => (self.time, self.since, NEVER),
+            // While records come that leave its time where it is, the key is not quiet.
+            Evidence::Lead(_) => (self.dated, self.earliest.saturating_add(idle), NEVER),
             // It may only seem to be late.
-            Evidence::None => (idle, self.heard.saturating_add(idle)),
+            Evidence::None => (self.time, self.since.saturating_add(idle), self.heard.saturating_add(idle)),
         }
     }
 
     /// Returns the time up to which its results fire.
     #[inline]
     pub fn reached(&self, idle: i64, listening: &Listening) -> i64 {
-        let (margin, start) = self.margins(idle);
-        if listening.position(self.source) < start {
+        let (time, at, start) = self.course(idle);
+        let position = listening.position(self.source);
+        if position < start {
             return self.time;
         }
-        self.time.max(self.now(listening).saturating_sub(margin))
+        self.time.max(time.saturating_add(position.saturating_sub(at)))
     }
 
     /// Returns the position at which it has [reached](KeyClock::reached) a time after its own.
     #[inline]
-    pub fn reaches(&self, time: i64, idle: i64) -> i64 {
-        let (margin, start) = self.margins(idle);
-        self.since.saturating_add(margin).saturating_add(time.saturating_sub(self.time)).max(start)
+    pub fn reaches(&self, later: i64, idle: i64) -> i64 {
+        let (time, at, start) = self.course(idle);
+        at.saturating_add(later.saturating_sub(time)).max(start)
     }
 
     /// Returns the position after which the key has been silent up to a deadline, for at most `length`.
@@ -420,8 +423,9 @@ impl KeyClock {
                 self.believe(record, listening);
                 return (Verdict::Set { from: clock }, Some(ClockJump::Step { from: clock, to: stamp }));
             }
-            self.earliest = listened;
+            // Its timestamp does not say how long it has waited, so it shows no pause.
             self.heard = listening.position_at(source, now);
+            self.earliest = self.heard;
             self.has_restarted = false;
             self.dated = clock;
             // Otherwise these records would wait for a time that never comes.
@@ -449,9 +453,9 @@ impl KeyClock {
         matches!(self.evidence, Evidence::Lead(lead) if lead.abs_diff(0) > MINUTE.unsigned_abs())
     }
 
-    /// Returns whether it is known to be behind the wall clock.
-    pub fn lags(&self) -> bool {
-        matches!(self.evidence, Evidence::Lead(lead) if lead < -MINUTE)
+    /// Returns whether it is known to be more than this behind the wall clock.
+    pub fn lags(&self, by: i64) -> bool {
+        matches!(self.evidence, Evidence::Lead(lead) if lead < by.saturating_neg())
     }
 
     /// Returns whether its last record was far behind its time.

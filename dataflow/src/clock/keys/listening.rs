@@ -159,8 +159,12 @@ impl Listening {
     fn listen(&mut self, source: u32, Listened { since, until, .. }: Listened, lost: Option<(i64, i64, Loss)>) {
         let position = self.position(source);
         let own = &mut self.sources[source as usize];
-        if since > own.resumed.min(own.heard) {
-            let stopped = own.heard.max(std::mem::replace(&mut own.resumed, since));
+        if since.max(until).max(own.heard) == NEVER {
+            return;
+        }
+        let stopped = if own.heard == NEVER { std::mem::replace(&mut own.resumed, NEVER) } else { own.heard };
+        if since > own.resumed {
+            own.resumed = since;
             if stopped != NEVER {
                 own.paused += since.saturating_sub(stopped).max(0);
             }

@@ -21,7 +21,7 @@ use rarog_plan::value::Value;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
-pub const MINUTE: i64 = 60_000_000_000;
+const MINUTE: i64 = 60_000_000_000;
 /// A value that holds over time changes its result all the time. It is checked this often per range, or each minute.
 const HELD_STEPS: i64 = 60;
 

@@ -3,7 +3,7 @@
 //! A timer fires once the watermark is past its time, and a command applies once the watermark has reached its time. A
 //! record first does both for its own key up to its time, so results do not depend on when other keys are visited.
 
-use super::checks::{Checker, MINUTE};
+use super::checks::Checker;
 use super::commands::KeyCommand;
 use super::results::{self, AlarmResult};
 use super::state::{AlarmEvent, AlarmMoment, AlarmTimer, AlarmTimes, AppliedCommand};
@@ -185,9 +185,10 @@ impl AlarmTurn<'_> {
         // Its arrival time says nothing about the clock of its key.
         let is_untimed =
             self.chunk.is_untimed(rows, row) && self.context.plan().inputs.iter().any(|of| of.commands_only);
-        // Nor does a timestamp of this moment, if that clock is far behind.
+        // Nor does a timestamp that fits the wall clock better than that.
+        let clocks = self.progress.wall_ahead.zip(self.progress.current);
         let is_by_wall_clock =
-            self.progress.wall_ahead.is_some_and(|wall| command.time.abs_diff(wall) <= MINUTE.unsigned_abs());
+            clocks.is_some_and(|(wall, own)| command.time.abs_diff(wall) < command.time.abs_diff(own));
         let slot = self.keys.slot(keys, row);
         let key = self.enter(slot, w, rows, row);
         let now = w.max(key.alarm.now);

@@ -88,16 +88,21 @@ impl KeySteps<'_> {
         let dated = own.clock.dated;
         let silence =
             if is_watched { clocks.lanes[0].longest_silence(own, of_lane(0), &clocks.listening) } else { FOREVER };
+        let quiet = if is_watched { own.clock.quiet(&clocks.listening).max(0) } else { FOREVER };
         let (verdict, jump) = clocks.lanes[0].read(own, of_lane(0), &clocks.listening);
         self.buffers.jumps.extend(jump.map(|jump| (tick, jump)));
         if verdict == Verdict::Believed && self.key.state.watermark > self.key.state.own {
             self.revisit(record);
         }
-        let step = match verdict {
-            Verdict::Believed | Verdict::Pending => stamp,
-            Verdict::Doubtful { date: time } | Verdict::Set { from: time } => time,
-        }
-        .saturating_sub(dated);
+        let (time, silence) = match verdict {
+            Verdict::Believed | Verdict::Pending => (stamp, silence),
+            // The clock has run for as long as its source has listened, and shows no pause of its own.
+            Verdict::Doubtful { date: time } | Verdict::Set { from: time } if delivery != Delivery::File => {
+                (time, silence.min(quiet))
+            }
+            Verdict::Doubtful { date: time } | Verdict::Set { from: time } => (time, silence),
+        };
+        let step = time.saturating_sub(dated);
         if self.time.silent.is_some_and(|length| silence <= length && step > length) {
             self.excuse(record, step - silence);
         }

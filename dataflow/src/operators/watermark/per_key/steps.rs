@@ -381,7 +381,7 @@ impl<'s> KeySteps<'s> {
                 && !self.time.clocks.listening.is_file
             {
                 progress.current = Some(state.time.own.clock.at_wall_clock(now));
-                progress.wall_ahead = state.time.own.clock.lags().then_some(now);
+                progress.wall_ahead = state.time.own.clock.lags(self.time.clocks.idle()).then_some(now);
             }
             if let Some(history) = self.history {
                 history.tell(&context.for_clock(), &mut progress);
