@@ -1,7 +1,8 @@
 //! Examples of the per-key clocks that keyed alarms have by default.
 
 use crate::case::Connector;
-use crate::examples::{READING, event, reading, shelving, summary};
+use crate::check::check;
+use crate::examples::{READING, event, reading, shelving, stored_case, summary};
 use crate::scenario::Scenario;
 use serde_json::json;
 
@@ -215,4 +216,10 @@ fn frozen_clock_does_not_shorten_a_delay() {
         }
         assert_eq!(run.results("k"), json!(["warm"]));
     });
+}
+
+/// One of three workers reads its backlog before the others have connected.
+#[test]
+fn pause_in_a_backlog_is_raised_while_a_worker_connects() {
+    assert_eq!(check(&stored_case("pause-in-partitioned-backlog")), Ok(()));
 }

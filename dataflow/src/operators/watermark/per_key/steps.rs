@@ -369,8 +369,9 @@ impl<'s> KeySteps<'s> {
             let context = self.batch.context;
             let mut progress = Progress::of_key(start, watermarks, records);
             progress.gaps = &self.gaps;
-            let is_complete =
-                self.time.silent.is_some() && !self.time.clocks.lanes[0].is_held(state.time.own.clock.source);
+            // Timestamps show a pause even while their source is held.
+            let is_held = || self.time.clocks.lanes[0].is_held(state.time.own.clock.source);
+            let is_complete = self.time.silent.is_some() && (!is_held() || header.arrival_time().is_none());
             let latest = if is_complete { input.latest().unwrap_or(NEVER) } else { NEVER };
             progress.silence_until = Some(self.silence_until.max(state.own).max(latest));
             if let Some((_, highest)) = end {
