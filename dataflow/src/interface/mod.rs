@@ -33,7 +33,7 @@ pub enum Postponement {
 }
 
 /// The rows of an operator's first input, with what it computes from each. The instances of all keys share them.
-pub struct EvaluatedRows {
+pub struct PreparedRows {
     pub rows: Rows,
     pub keys: KeyColumns,
     /// Each operator has its own order.
@@ -65,7 +65,7 @@ pub trait Operator {
     ) -> Option<Rows>;
 
     /// Prepares rows for [`Operator::apply_selected`], if that is faster than a copy of each key's.
-    fn evaluate(&mut self, _rows: &Rows, _context: &OperatorContext) -> Option<EvaluatedRows> {
+    fn evaluate(&mut self, _rows: &Rows, _context: &OperatorContext) -> Option<PreparedRows> {
         None
     }
 
@@ -74,7 +74,7 @@ pub trait Operator {
         &mut self,
         chunk: &Arc<Chunk>,
         progress: &Progress,
-        evaluated: &EvaluatedRows,
+        evaluated: &PreparedRows,
         selected: &[u32],
         context: &OperatorContext,
     ) -> Option<Rows> {

@@ -16,7 +16,7 @@ mod turn;
 use super::window::rows::{ColumnAlignment, WindowColumns, WindowRecord, held_columns};
 use crate::batch::{Chunk, Rows, phase};
 use crate::clock::{EndOfHistory, Progress};
-use crate::interface::{EvaluatedRows, Operator, OperatorContext, Postponement};
+use crate::interface::{Operator, OperatorContext, Postponement, PreparedRows};
 use crate::observe::alarms::AlarmCommand;
 use crate::observe::gauge::StateFootprint;
 use crate::operators::keyed::contract::{KeyedState, SavedKeys};
@@ -235,7 +235,7 @@ impl Alarms {
         &mut self,
         chunk: &Chunk,
         progress: &Progress,
-        records: Option<&EvaluatedRows>,
+        records: Option<&PreparedRows>,
         context: &OperatorContext,
         apply_input: impl FnOnce(&mut AlarmTurn),
     ) -> Option<Rows> {
@@ -313,7 +313,7 @@ fn past_end(time: Option<i64>, context: &OperatorContext) -> Option<EndOfHistory
 }
 
 #[inline]
-fn apply_records(records: &EvaluatedRows, rows: std::ops::Range<usize>, turn: &mut AlarmTurn) {
+fn apply_records(records: &PreparedRows, rows: std::ops::Range<usize>, turn: &mut AlarmTurn) {
     for row in rows {
         if let Some(slot) = records.keys.hashes.get(row + AHEAD).and_then(|of| turn.keys.table.slot_to_prefetch(*of)) {
             turn.keys.table.prefetch(slot);
@@ -324,7 +324,7 @@ fn apply_records(records: &EvaluatedRows, rows: std::ops::Range<usize>, turn: &m
 }
 
 /// Applies records and commands in the order of their arrival. A record precedes a command with the same cause.
-fn apply_rows(records: Option<&EvaluatedRows>, commands: Option<CommandRows>, turn: &mut AlarmTurn) {
+fn apply_rows(records: Option<&PreparedRows>, commands: Option<CommandRows>, turn: &mut AlarmTurn) {
     let place = |rows: &Rows, row: usize| {
         (rows.pos[row], if phase::of(rows.pos[row]) == phase::DIRECT { NEVER } else { rows.time[row] })
     };
@@ -455,7 +455,7 @@ impl Operator for Alarms {
         results
     }
 
-    fn evaluate(&mut self, rows: &Rows, context: &OperatorContext) -> Option<EvaluatedRows> {
+    fn evaluate(&mut self, rows: &Rows, context: &OperatorContext) -> Option<PreparedRows> {
         // A row may be evaluated again, and must be reported only once.
         let (evaluated, limit_hits) = self.rules.evaluate(rows, context);
         limit_hits.is_empty().then_some(evaluated)
@@ -465,7 +465,7 @@ impl Operator for Alarms {
         &mut self,
         chunk: &Arc<Chunk>,
         progress: &Progress,
-        evaluated: &EvaluatedRows,
+        evaluated: &PreparedRows,
         selected: &[u32],
         context: &OperatorContext,
     ) -> Option<Rows> {

@@ -5,13 +5,13 @@ use super::commands::{CommandReader, CommandRows};
 use super::turn::RecordConditions;
 use crate::batch::{Chunk, Rows};
 use crate::column::Column;
-use crate::interface::{EvaluatedRows, KeyEvaluator, OperatorContext};
+use crate::interface::{KeyEvaluator, OperatorContext, PreparedRows};
 use crate::kernel::Kernel;
 use parking_lot::Mutex;
 use rarog_plan::plan::{Alarm, Expr};
 use rarog_plan::value::Value;
 
-/// Indexes of [`EvaluatedRows::values`].
+/// Indexes of [`PreparedRows::values`].
 const WHEN: usize = 0;
 const CLEAR: usize = 1;
 /// The operands of the signal follow, in a run that samples them.
@@ -54,14 +54,14 @@ impl AlarmRules {
     }
 
     /// Also returns the rows for which a condition has hit a limit.
-    pub fn evaluate(&self, rows: &Rows, context: &OperatorContext) -> (EvaluatedRows, Vec<u32>) {
+    pub fn evaluate(&self, rows: &Rows, context: &OperatorContext) -> (PreparedRows, Vec<u32>) {
         let AlarmKernels { key, conditions, operands, .. } = &mut *self.kernels.lock();
         let mut values = Vec::from_iter(conditions.iter_mut().map(|kernel| Some(kernel.as_mut()?.eval(rows))));
         let limit_hits = conditions.iter_mut().flatten().flat_map(|kernel| kernel.limit_hits()).collect();
         if context.shared.env.alarms.is_some() {
             values.extend(operands.iter_mut().map(|operand| Some(operand.eval(rows))));
         }
-        (EvaluatedRows { rows: rows.clone(), keys: key.of(rows), values }, limit_hits)
+        (PreparedRows { rows: rows.clone(), keys: key.of(rows), values }, limit_hits)
     }
 
     pub fn commands<'r>(&self, chunk: &Chunk, rows: &'r Rows, context: &OperatorContext) -> Option<CommandRows<'r>> {
@@ -75,7 +75,7 @@ fn truth(column: &Column, row: usize) -> Option<bool> {
 
 impl RecordConditions {
     #[inline]
-    pub fn of(evaluated: &EvaluatedRows, row: usize) -> RecordConditions {
+    pub fn of(evaluated: &PreparedRows, row: usize) -> RecordConditions {
         let when = evaluated.values[WHEN].as_ref().map_or(Some(false), |when| truth(when, row));
         let clear = evaluated.values[CLEAR].as_ref();
         RecordConditions { when, clears: clear.map_or(when == Some(false), |clear| truth(clear, row) == Some(true)) }

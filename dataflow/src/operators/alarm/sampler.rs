@@ -2,7 +2,7 @@
 
 use super::rules::OPERANDS;
 use super::turn::AlarmTurn;
-use crate::interface::EvaluatedRows;
+use crate::interface::PreparedRows;
 use crate::observe::alarms::{AlarmChange, AlarmUpdate};
 use crate::observe::signal::{SignalSample, SignalUpdate};
 use rarog_plan::plan::{SIGNAL_OPERANDS, charted};
@@ -10,7 +10,7 @@ use rarog_plan::value::Value;
 use std::collections::BTreeMap;
 
 /// Adds the signals of the listed keys to the updates of a turn. The list shows the current values of `columns`.
-pub fn sample(turn: &mut AlarmTurn, records: Option<&EvaluatedRows>, columns: &[u32]) {
+pub fn sample(turn: &mut AlarmTurn, records: Option<&PreparedRows>, columns: &[u32]) {
     let Some(updates) = &turn.context.shared.env.alarms else { return };
     let node = turn.context.node;
     let delay = turn.plan.delay;
@@ -20,7 +20,7 @@ pub fn sample(turn: &mut AlarmTurn, records: Option<&EvaluatedRows>, columns: &[
     for &(hash, change, time) in &turn.marks {
         listed.entry(hash).or_insert_with(|| begin(hash)).marks.push((change, time));
     }
-    if let Some(EvaluatedRows { rows, keys, values }) = records {
+    if let Some(PreparedRows { rows, keys, values }) = records {
         for &(row, slot) in &turn.row_slots {
             let row = row as usize;
             let hash = keys.hashes[row];

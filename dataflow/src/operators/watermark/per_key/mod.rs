@@ -24,7 +24,7 @@ use crate::clock::Progress;
 use crate::clock::history::{HistoryStage, StreamHistory};
 use crate::clock::keys::side_inputs::{SideInput, side_inputs};
 use crate::clock::keys::{ClockJump, Delivery, FileTime, KeyClocks, Wakeup};
-use crate::interface::{EvaluatedRows, KeyEvaluator, Operator, OperatorContext};
+use crate::interface::{KeyEvaluator, Operator, OperatorContext, PreparedRows};
 use crate::limits::clocked_keys;
 use crate::observe::gauge::StateFootprint;
 use crate::operators::alarm::{self, chunk_commands};
@@ -321,7 +321,7 @@ struct KeyBatch<'b> {
     /// With those of its side inputs.
     ports: &'b [Option<Rows>],
     /// The rows of the first port.
-    evaluated: Option<EvaluatedRows>,
+    evaluated: Option<PreparedRows>,
     /// The number of ports whose rows its operators get.
     inputs: usize,
     context: &'b OperatorContext,

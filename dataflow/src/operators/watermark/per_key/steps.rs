@@ -9,7 +9,7 @@ use crate::batch::{Chunk, Rows, phase};
 use crate::clock::Progress;
 use crate::clock::history::StreamHistory;
 use crate::clock::keys::ClockJump;
-use crate::interface::{EvaluatedRows, Operator};
+use crate::interface::{Operator, PreparedRows};
 use crate::limits::clocked_keys;
 use crate::operators::build::build_operator;
 use crate::state::gaps::Gaps;
@@ -37,7 +37,7 @@ pub struct StepBuffers {
 /// The rows that a key's operator gets at once.
 enum KeyInput<'i> {
     Ports(Vec<Option<Rows>>),
-    Selected(&'i EvaluatedRows, &'i [u32]),
+    Selected(&'i PreparedRows, &'i [u32]),
 }
 
 impl KeyInput<'_> {
