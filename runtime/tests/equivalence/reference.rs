@@ -54,8 +54,8 @@ pub fn run(case: &Case, plan: &Arc<Plan>) -> Result<Vec<String>, String> {
 }
 
 /// Empty windows without keys begin with the first event of their own sources, and the reference has only one. Returns the
-/// number of records before that event, which must not advance its clock. If there is none, the plan changes so that they
-/// never begin.
+/// number of records before that event, which must not advance its clock. Without such an event, the returned plan has
+/// `from_start: false`.
 fn before_first_event(merged: &[Record], plan: &Arc<Plan>) -> (Arc<Plan>, usize) {
     let begins = |node: &Node| matches!(&node.op, Op::Window { empty: Some(_), key, .. } if key.is_empty());
     let mut plan = Plan::clone(plan);
@@ -65,7 +65,9 @@ fn before_first_event(merged: &[Record], plan: &Arc<Plan>) -> (Arc<Plan>, usize)
         let is_read =
             |record: &Record| inputs().any(|input| *plan.inputs[input as usize].event == format!("E{}", record.topic));
         let own = merged.iter().position(|record| is_read(record) && record.usable_time().is_some());
-        if let (Op::Window { from_start, .. }, None) = (&mut window.op, own) {
+        if own.is_none()
+            && let Op::Window { from_start, .. } = &mut window.op
+        {
             *from_start = false;
         }
         first = first.or(own);
